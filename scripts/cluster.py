@@ -10,7 +10,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import Any, TypeVar
@@ -114,10 +114,12 @@ def cluster(parent: Path, *flags: str, base_port: int | None = None, build: Buil
             made.close()
 
 
-def paxoskv(*arguments: str, build: Build = THIS) -> dict[str, Any]:
+def paxoskv(
+    *arguments: str, build: Build = THIS, cwd: Path | None = None, env: Mapping[str, str] | None = None
+) -> dict[str, Any]:
     """Run a command with -o json and return its document. Raises: ClickException if it fails."""
     command = [*build, *arguments, "-o", "json"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, check=False, cwd=cwd, env=env)
     if done.returncode:
         raise click.ClickException(f"{' '.join(command)} ended with {done.returncode}: {done.stderr.strip()}")
     document: dict[str, Any] = json.loads(done.stdout)

@@ -1,7 +1,8 @@
 """Use every recipe for a long time, while leaders are killed: python -m scripts.endurance --help
 
 `workloads` and `bad_work` use the recipes, each through a `worker` in a `process`. They report `events`, which a `run`
-collects for the `judge`. `long_run` conducts the former, and `troubled_run` the latter.
+collects for the `judge`. `long_run` conducts the former, and `troubled_run` the latter. The run in `fleet`
+follows the manual's procedures.
 """
 
 from __future__ import annotations
@@ -17,22 +18,28 @@ import click
 from paxoskv.kv.limits import KvLimits
 from scripts.cluster import cluster
 from scripts.endurance.bad_work import BAD_WORK
-from scripts.endurance.events import Raised
+from scripts.endurance.fleet.deployment import deployment
+from scripts.endurance.fleet.procedures import PROCEDURES
+from scripts.endurance.fleet.run import FleetRun
 from scripts.endurance.long_run import LongRun
 from scripts.endurance.run import Run
 from scripts.endurance.troubled_run import TroubledRun
 from scripts.endurance.workloads import QUICK, WORKLOADS
 
+FLEET = "fleet"
+
 
 @click.command(context_settings={"show_default": True})
 @click.option(
     "--only",
-    type=click.Choice([*QUICK, *BAD_WORK]),
+    type=click.Choice([*QUICK, *BAD_WORK, FLEET, *PROCEDURES]),
     multiple=True,
-    help="Repeatable. Run only these workloads. The first cluster always gets the scheduler too.",
+    help=f"Repeatable. Run only these workloads or procedures. `{FLEET}` means all procedures. The first cluster always"
+    " gets the scheduler too.",
 )
 @click.option("--units", type=click.IntRange(1), default=10_000, help="Of each recipe, except the scheduler.")
 @click.option("--rounds", type=click.IntRange(1), default=20, help="The leader is killed in every second round.")
+@click.option("--clients", type=click.IntRange(2, 1000), default=50, help="The size of the fleet.")
 @click.option(
     "--session-s",
     type=click.IntRange(1, 86_400),
@@ -47,13 +54,16 @@ from scripts.endurance.workloads import QUICK, WORKLOADS
     default=Path("."),
     help="Where the cluster keeps its data.",
 )
-def main(only: tuple[str, ...], units: int, rounds: int, session_s: int, seed: int, parent: Path) -> None:
+def main(only: tuple[str, ...], units: int, rounds: int, clients: int, session_s: int, seed: int, parent: Path) -> None:
     """Let worker processes use every recipe on a new cluster, while another program writes and leaders are killed.
 
     Further clients use the recipes once at the start, and again after their sessions have ended.
 
     A second cluster then gets the "troubled" workloads: items and jobs always fail, workers are killed, and their role
     is taken away and given back. --units and --rounds do not change that part.
+
+    On a third cluster, an operator follows the manual's procedures beside a fleet of clients. That part fails
+    on any lost lock, overlapping term or missed event.
 
     The run fails on any exception while the cluster is healthy, on an undocumented one at any time, on a stall, and on
     work that is lost or doubled.
@@ -68,6 +78,9 @@ def main(only: tuple[str, ...], units: int, rounds: int, session_s: int, seed: i
     if troubled := [name for name in BAD_WORK if name in (only or BAD_WORK)]:
         with cluster(parent) as nodes:
             faults += _conduct(TroubledRun(nodes, troubled, seed))
+    if procedures := [name for name in PROCEDURES if not only or FLEET in only or name in only]:
+        with deployment(parent) as site:
+            faults += _conduct(FleetRun(site, procedures, clients))
     if faults:
         raise click.ClickException(f"the run with seed {seed} has failed; see the lines that begin with FAULT")
     click.echo("Every recipe has kept its promise.")
@@ -76,10 +89,8 @@ def main(only: tuple[str, ...], units: int, rounds: int, session_s: int, seed: i
 def _conduct(run: Run) -> list[str]:
     """Do a run, print its results, and return its faults."""
     faults = run.faults()
-    click.echo(f"{'workload':<30}{'units':>8}{'exceptions':>12}{'longest pause':>15}")
-    for name, ledger in run.ledgers.items():
-        click.echo(f"{name:<30}{ledger.units:>8,}{len(ledger.of(Raised)):>12,}{ledger.pause_s:>13.1f} s")
-    click.echo(run.summary())
+    for line in (*run.table(), run.summary()):
+        click.echo(line)
     for fault in faults:
         click.echo(f"FAULT {fault}")
     return faults

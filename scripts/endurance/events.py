@@ -88,4 +88,26 @@ class Rested(_Event, frozen=True):
     """A worker has done all that it was told to do."""
 
 
-Event = Done | Raised | Counted | Owed | Due | Served | Held | Met | Began | Rested
+class Put(_Event, frozen=True):
+    """A client of the fleet has put its key, and the cluster has acknowledged that."""
+
+    client: int
+    revision: int
+    began_s: float
+    ended_s: float
+
+
+class Seen(_Event, frozen=True):
+    """The one watch of a client's key has delivered a change."""
+
+    client: int
+    revision: int
+
+
+class Kept(_Event, frozen=True):
+    """A client of the fleet has ended, and both it and the cluster say that it had its lock until then."""
+
+    client: int
+
+
+Event = Done | Raised | Counted | Owed | Due | Served | Held | Met | Began | Rested | Put | Seen | Kept

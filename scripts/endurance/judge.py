@@ -76,13 +76,13 @@ class Ledger:
         """Yield the faults that no later event can excuse."""
         if self.has_stalled(now_s):
             errors = [one.kind for one in self.of(Raised) if one.ended_s > self._progress_s]
-            since = f". Exceptions since the last unit: {_some(errors)}" if errors else ""
+            since = f". Exceptions since the last unit: {some_of(errors)}" if errors else ""
             yield f"stalled: no unit has ended for more than {STALL_S:g} s{since}"
         yield from self._exceptions(outages)
         if twice := [one.piece for one, times in Counter(self.of(Served)).items() if times > 1]:
-            yield f"doubled work: served more than once: {_some(twice)}"
+            yield f"doubled work: served more than once: {some_of(twice)}"
         if twice := [f"{one.series}={one.number}" for one, times in Counter(self.of(Counted)).items() if times > 1]:
-            yield f"lost work: a count has reached the same number again: {_some(twice)}"
+            yield f"lost work: a count has reached the same number again: {some_of(twice)}"
         yield from self._overlaps()
         yield from self._early_parties()
 
@@ -91,15 +91,15 @@ class Ledger:
         doubts = sum(one.is_in_doubt for one in self.of(Raised))
         served = {one.piece for one in self.of(Served)}
         if missed := sorted({one.piece for one in self.of(Due) if _is_healthy(one, outages)} - served):
-            yield f"lost work: never served, although the cluster was healthy: {_some(missed)}"
+            yield f"lost work: never served, although the cluster was healthy: {some_of(missed)}"
         if len(lost := sorted({one.piece for one in self.of(Owed)} - served)) > doubts:
-            yield f"lost work: never served, with {doubts} writes in doubt: {_some(lost)}"
+            yield f"lost work: never served, with {doubts} writes in doubt: {some_of(lost)}"
         counts = defaultdict(set)
         for one in self.of(Counted):
             counts[one.series].add(one.number)
         skipped = [f"{name}={at}" for name, seen in counts.items() for at in range(1, max(seen)) if at not in seen]
         if len(skipped) > doubts:
-            yield f"doubled work: a count has skipped numbers, with {doubts} writes in doubt: {_some(skipped)}"
+            yield f"doubled work: a count has skipped numbers, with {doubts} writes in doubt: {some_of(skipped)}"
 
     def _paused_s(self, now_s: float) -> float:
         return now_s - self._progress_s if self.busy else 0.0
@@ -127,12 +127,13 @@ class Ledger:
         for one in self.of(Met):
             complete_s[one.meeting] = max(complete_s[one.meeting], one.began_s)
         if early := [one.meeting for one in self.of(Met) if one.ended_s < complete_s[one.meeting]]:
-            yield f"a party went on before all had arrived: {_some(early)}"
+            yield f"a party went on before all had arrived: {some_of(early)}"
 
 
 def _is_healthy(during: Due, outages: Sequence[Outage]) -> bool:
     return not any(outage.overlaps(during) for outage in outages)
 
 
-def _some(names: Sequence[str]) -> str:
+def some_of(names: Sequence[str]) -> str:
+    """Return the first few names, and their number."""
     return f"{', '.join(names[:5])} ({len(names):,} in all)"

@@ -12,12 +12,12 @@ import click
 
 from paxoskv import sync
 from scripts.cluster import PATIENCE_S, Cluster, wait_for
-from scripts.endurance.run import Run
+from scripts.endurance.recipe_run import RecipeRun
 from scripts.endurance.worker import WORKERS, Worker
 from scripts.endurance.workloads import QUICK, idle_twins, neighbour
 
 
-class LongRun(Run):
+class LongRun(RecipeRun):
     """session_s: how long the cluster keeps an idle session. units: of each quick workload, in all rounds together."""
 
     def __init__(

@@ -28,18 +28,24 @@ USER, PASSWORD_VARIABLE = "worker", "ENDURANCE_PASSWORD"
 _WRITING = threading.Lock()
 
 
-def _report(event: Event) -> None:
+def report(event: Event) -> None:
+    """Send an event to the run. Any thread may call this."""
     with _WRITING:
         click.echo(msgspec.json.encode(event))
 
 
-def main(endpoints: list[str], place: int, seed: int, names: list[str]) -> None:
-    """Work until stdin ends. Each of its lines gives the units of one round, by workload."""
+def report_troubles(place: int) -> None:
+    """Print and report the errors that this process logs."""
     faulthandler.register(signal.SIGTERM, chain=True)  # After a stall, this shows where each thread waits.
-    handlers = [logging.StreamHandler(), LoggedErrors(_report)]
+    handlers = [logging.StreamHandler(), LoggedErrors(report)]
     for handler in handlers:
         handler.addFilter(is_unplanned)
     logging.basicConfig(format=f"%(asctime)s worker {place}: %(message)s", handlers=handlers)
+
+
+def main(endpoints: list[str], place: int, seed: int, names: list[str]) -> None:
+    """Work until stdin ends. Each of its lines gives the units of one round, by workload."""
+    report_troubles(place)
     chance = random.Random(seed)
     password = os.environ.get(PASSWORD_VARIABLE)
     with ExitStack() as clients:
@@ -51,7 +57,7 @@ def main(endpoints: list[str], place: int, seed: int, names: list[str]) -> None:
 
         shared, workers = connect(), {}
         for name, work in ({name: (WORKLOADS | BAD_WORK)[name] for name in names} | idle_twins(names)).items():
-            workers[name] = Worker(shared if name in names else connect(), name, place, _report)
+            workers[name] = Worker(shared if name in names else connect(), name, place, report)
             threading.Thread(target=workers[name].run, args=(work,), name=name, daemon=True).start()
         with _WRITING:
             click.echo(READY, nl=False)

@@ -21,7 +21,7 @@ from scripts.endurance.bad_work import HOLDERS, RanAgain, finished_items
 from scripts.endurance.events import Began
 from scripts.endurance.judge import STALL_S, Outage
 from scripts.endurance.process import PASSWORD_VARIABLE, USER
-from scripts.endurance.run import Run
+from scripts.endurance.recipe_run import RecipeRun
 from scripts.endurance.worker import DEFAULT_TTL_S
 
 ROLE = "work"
@@ -33,7 +33,7 @@ AFTER_REFUSAL = (*AFTER_KILL, "PermissionDenied", "the last good settings stay i
 """The exceptions and logged errors that a trouble may cause, as in `Outage.expected`."""
 
 
-class TroubledRun(Run):
+class TroubledRun(RecipeRun):
     """Causes one trouble after another. Each time, every worker must recover, and then work without an exception."""
 
     def __init__(self, nodes: Cluster, names: Collection[str], seed: int) -> None:
