@@ -346,10 +346,14 @@ def _replaced(picture: ClusterView) -> list[Member]:
 
 
 def omitted_voters(picture: ClusterView) -> list[str]:
-    """Return the addresses of the silent voters that this node's list omits. An ordinary node omits none."""
-    listed = picture.seen[picture.node].listed
+    """Return the addresses of the silent voters that this node's list omits.
+
+    An ordinary node omits none. Nor does a node that is not among the members that it knows, such as a new one that has
+    not applied its own admission yet.
+    """
+    own = picture.seen.get(picture.node)
     silent = {one.address for one in picture.members if one.part == VOTER and not picture.seen[one.node].runs}
-    return sorted(silent - listed) if listed else []
+    return sorted(silent - own.listed) if own is not None and own.listed else []
 
 
 def why_not_arrived(picture: ClusterView) -> str | None:

@@ -99,6 +99,7 @@ def test_only_silent_voters_that_the_own_list_lacks_count_as_omitted() -> None:
     picture = cluster(lists(1, 2), GONE, lists(*FIVE), AWAY, GONE, learners=[5])
     assert auto_resize_rules.omitted_voters(picture) == ["a:4"]
     assert auto_resize_rules.omitted_voters(cluster(lists(), GONE, GONE)) == [], "an ordinary node has no list"
+    assert auto_resize_rules.omitted_voters(cluster(GONE, GONE, node=3)) == [], "a newcomer knows only the founders"
 
 
 def test_three_replicas_can_shrink_to_one() -> None:

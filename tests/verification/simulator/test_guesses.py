@@ -243,6 +243,19 @@ def test_a_replica_that_nobody_can_dial_and_one_without_a_quorum_say_so(play, wa
     assert play(story) == ""
 
 
+def test_a_new_replica_waits_for_a_quorum_before_it_has_applied_its_own_admission(play, warns):
+    def story(self):
+        old, new = list(self._running), self._take_spare(True)
+        new.start(self._addresses)
+        self._demand(lambda: new.node, "the replica is not admitted")
+        for machine in old:
+            machine.kill()
+        warns(self, State.LEADERLESS)
+        self._launch(*old, new)
+
+    assert play(story) == ""
+
+
 def test_a_replica_that_a_shrink_has_left_alone_names_the_voters_and_its_advice_finishes_the_shrink(play, warns):
     def story(self):
         _, *surplus = self._running
