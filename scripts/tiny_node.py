@@ -12,8 +12,9 @@ keeps a journal, such as tiny-node1.db, in the current directory. To start over,
 
 The nodes agree on a log of puts, and each applies that log to a dict. A position in the log is called a slot.
 
-1. A node that hears no leader picks a ballot, a number above all that it has seen. It asks every node to promise not to
-   vote in a lower ballot. Each promise reports its sender's votes. With the promises of a majority, the node leads.
+1. A node that hears no leader picks a ballot above all that it has seen. A ballot is a pair of a round and the node's
+   number, so no two nodes pick the same. The node asks every node to promise not to vote in a lower ballot. Each
+   promise reports its sender's votes. With the promises of a majority, the node leads.
 2. The leader proposes one value for a slot. A node votes for it, unless it has promised a higher ballot. When a
    majority has voted for the value in one ballot, the value is chosen, and the client gets its answer.
 

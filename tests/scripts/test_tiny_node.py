@@ -108,6 +108,18 @@ async def test_a_vote_survives_a_crash_at_the_moment_when_it_leaves(start: Start
 
 
 @pytest.mark.core
+async def test_a_restart_reports_the_later_of_two_votes_in_a_slot(start: Start) -> None:
+    lone = await start()
+    lone.receive(3, Accept(LOW, 1, PUT_A, 0))
+    lone.receive(2, Accept(HIGH, 1, PUT_B, 0))
+    lone.receive(2, Prepare(HIGH, 1))
+
+    restarted = await start((await lone.first(Promise)).after_crash)
+    restarted.receive(2, Prepare(HIGH, 1))
+    assert (await restarted.first(Promise)).message.votes == ((1, Vote(HIGH, PUT_B)),)
+
+
+@pytest.mark.core
 async def test_a_promise_survives_a_crash_at_the_moment_when_it_leaves(start: Start) -> None:
     lone = await start()
     lone.receive(2, Prepare(HIGH, 1))
