@@ -190,7 +190,7 @@ def check_seal(path: Path) -> None:
     with path.open("rb") as file:
         first = file.read(_VERSIONS.size)
         file.seek(max(0, size - SEAL_BYTES))
-        line = _LINE.fullmatch(file.read())
+        line = _LINE.fullmatch(file.read(SEAL_BYTES))
     magic, version, application = _VERSIONS.unpack(first.ljust(_VERSIONS.size, b"\0"))
     is_ours = (magic, application) == (_SQLITE, APPLICATION_ID)
     if is_ours and version > NEWER_FORMAT:

@@ -14,7 +14,7 @@ from paxoskv.cli.common import failures
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import ClientOptions, client_options, standard_input
 from paxoskv.cli.common.output import print_message
-from paxoskv.internal.text_encoding import TYPOGRAPHIC_QUOTES, NotText, check_quotes, utf8_lines
+from paxoskv.internal.text_encoding import TYPOGRAPHIC_QUOTES, NotText, bounded_lines, check_quotes
 
 _LEAVING = ("exit", "quit")
 _EXIT_CODE_MAX = 255
@@ -77,7 +77,7 @@ def _run_script(client: ClientOptions) -> int:
 
 def _script() -> Iterator[str]:
     try:
-        for line in utf8_lines(standard_input().buffer):
+        for line in bounded_lines(standard_input().buffer):
             yield os.fsdecode(line)
     except NotText as error:
         raise click.UsageError(f"{error}; use --base64 for binary data.") from None

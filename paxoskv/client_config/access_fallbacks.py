@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import SECRET_VARIABLE, VARIABLES, Access, BadEnvironment
 from paxoskv.client_config.url import split_url
+from paxoskv.internal.small_files import read_small
 from paxoskv.internal.text_encoding import to_utf8
 
 ENDPOINTS_VARIABLE = "PAXOSKV_ENDPOINTS"
@@ -137,8 +138,7 @@ def _file() -> str:
 def _read() -> dict[str, tuple[str, str]]:
     """Return the tokens by endpoints. An unreadable file counts as empty, and nodes then ask for a login."""
     try:
-        with open(_file(), "rb") as file:
-            known = json.loads(to_utf8(file.read()))
+        known = json.loads(to_utf8(read_small(_file())))
         return {endpoints: (str(user), str(token)) for endpoints, (user, token) in known.items()}
     except (OSError, RuntimeError, ValueError, TypeError, AttributeError):
         return {}

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.client_config.access import Access, BadEnvironment
+from paxoskv.internal.small_files import read_small
 from paxoskv.internal.text_encoding import to_utf8
 
 if TYPE_CHECKING:
@@ -85,13 +86,12 @@ def read(directory: str | Path) -> Choices | None:
     """Read cluster.json in `directory`, or return None if there is none. Raises: BadEnvironment."""
     file = os.path.join(directory, FILE_NAME)
     try:
-        with open(file, "rb") as stream:
-            stored = json.loads(to_utf8(stream.read()))
+        stored = json.loads(to_utf8(read_small(file)))
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:
         raise BadEnvironment(f"cannot read {file}: {error.strerror or error}") from None
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise DamagedChoices.of(file, f"not JSON ({error})") from None
     return _checked(file, stored)
 

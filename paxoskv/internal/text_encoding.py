@@ -14,9 +14,10 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator
-from typing import Any, Protocol
+from typing import IO, Any, Protocol
 
 UTF_8 = ("utf-8", "utf-8-sig")
+LINE_BYTES_MAX = 256 << 20
 TYPOGRAPHIC_QUOTES = "“”„‟‘‚‛«»"
 """The characters that editors substitute for " and '. The character ’ is omitted, because it is usually an apostrophe.
 """
@@ -66,6 +67,32 @@ def utf8_lines(file: Readable) -> Iterator[bytes]:
         _check(line, number)
         yield line
         line, number = file.readline() if line.endswith(b"\n") else b"", number + 1
+
+
+def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
+    """Like `utf8_lines`, for a file that may be huge or endless. Raises: NotText, also for a line that never ends."""
+    return utf8_lines(_Bounded(file))
+
+
+class _Bounded:
+    """A file whose reads are limited to LINE_BYTES_MAX."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self._line = 0
+
+    def readline(self) -> bytes:
+        self._line += 1
+        return self._checked(self._file.readline(LINE_BYTES_MAX + 1))
+
+    def read(self) -> bytes:
+        return self._checked(self._file.read(LINE_BYTES_MAX + 1))
+
+    def _checked(self, data: bytes) -> bytes:
+        if len(data) > LINE_BYTES_MAX:
+            problem = f"more than {LINE_BYTES_MAX >> 20} MiB would have to be read at once"
+            raise NotText(f"{problem}: check that this is the right file, and that it has lines in UTF-8", self._line)
+        return data
 
 
 def check_quotes(word: str) -> None:

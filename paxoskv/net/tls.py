@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self
 
+from paxoskv.internal.small_files import check_size, read_small
 from paxoskv.net import pem_files
 from paxoskv.net.addresses import names_in_certificate
 
@@ -113,7 +114,7 @@ def _load(context: ssl.SSLContext, files: Files) -> ssl.SSLContext:
     try:
         context.load_verify_locations(files.ca)
     except (ssl.SSLError, ValueError):
-        problem = mistake_in(files.ca) or f"{files.ca} contains a damaged certificate: copy it again"
+        problem = f"{files.ca} {pem_files.why_no_certificate(read_file(files.ca))}"
         raise BadCertificates(problem, may_pass=True) from None
     if files.cert is None or files.key is None:
         return context
@@ -153,17 +154,17 @@ def certificates_in(file: Path) -> frozenset[bytes]:
 def read_file(file: Path) -> bytes:
     """Return the content of a file. Raises: BadCertificates."""
     try:
-        return file.read_bytes()
+        return read_small(file)
     except OSError as error:
         raise _unreadable(file, error) from None
 
 
 def _check_readable(files: Files) -> None:
     """Raises: BadCertificates, with the name of the file, which the ssl module's errors omit."""
-    for file in files:
+    for file in filter(None, files):
         try:
-            if file is not None:
-                os.close(os.open(file, os.O_RDONLY))
+            os.close(os.open(file, os.O_RDONLY))
+            check_size(file, os.stat(file).st_size)  # OpenSSL would search a file of any size.
         except OSError as error:
             raise _unreadable(file, error) from None
 

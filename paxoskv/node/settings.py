@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
 from paxoskv.internal.durations import parse_seconds
+from paxoskv.internal.small_files import read_small
 from paxoskv.internal.text_encoding import NotText, to_utf8, toml_hint
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.members import NODE_MAX
@@ -82,7 +83,7 @@ class Setting:
         if self.kind in (Path, dict):
             return self.from_text(value) if isinstance(value, str) else self._refuse(value)
         if self.kind is float and type(value) is int:
-            value = float(value)
+            return float(self.checked(value))  # in this order, because a huge number fits into no float
         if type(value) is not self.kind:
             self._refuse(value)
         return self.checked(value)
@@ -128,7 +129,7 @@ def parse(origin: str, setting: Setting, text: str) -> Any:
 def read_toml(file: Path, settings: Iterable[Setting]) -> dict[str, Any]:
     """Return the values in `file`, by key and checked one by one. Raises: ConfigError."""
     try:
-        text = to_utf8(file.read_bytes()).decode()
+        text = to_utf8(read_small(file)).decode()
     except OSError as error:
         raise ConfigError(f"cannot read configuration {file}: {error.strerror or error}") from None
     except NotText as error:

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import paxoskv
+import paxoskv.sync
 from paxoskv import testing
 from tests.support import only_threads
 
@@ -68,6 +69,20 @@ def test_a_node_starts_in_a_folder_with_any_name(start, temporary: Path, monkeyp
     with start() as started, started.client(timeout_s=PATIENCE_S) as kv:
         assert kv.put("k", "v").revision == 1
         assert list(folder.rglob("journal.db"))
+
+
+async def test_both_clients_get_too_large_for_a_transaction_of_any_length() -> None:
+    items, words = {f"key{number}": "" for number in range(2000)}, "2000 operations: at most 128"
+    async with testing.node() as node, node.client(timeout_s=PATIENCE_S) as kv:
+        with pytest.raises(paxoskv.TooLarge, match=words):
+            await kv.txn(otherwise=[paxoskv.ops.delete(key) for key in items])
+
+        def put_many() -> None:
+            with paxoskv.sync.connect(node.endpoints, timeout_s=PATIENCE_S) as blocking:
+                blocking.put_many(items)
+
+        with pytest.raises(paxoskv.TooLarge, match=words):
+            await asyncio.to_thread(put_many)
 
 
 def test_nodes_side_by_side_are_strangers() -> None:

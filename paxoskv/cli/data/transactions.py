@@ -15,7 +15,7 @@ from paxoskv.cli.common.output import place, print_document, print_message
 from paxoskv.cli.data.txn import json_parser, results, text_parser
 from paxoskv.cli.data.txn.operation_fields import Plan
 from paxoskv.errors import BadRequest, TooLarge
-from paxoskv.internal.text_encoding import NotText, to_utf8, utf8_lines
+from paxoskv.internal.text_encoding import NotText, bounded_lines, to_utf8
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
 _JSON = re.compile(rb"\s*+(?:(?:#|//|```).*+\s*+)*+\{")
@@ -113,7 +113,7 @@ def _ask() -> Plan:
     """Prompt for a transaction line by line. Raises: BadRequest for an invalid line, except on a terminal."""
     plan = Plan()
     typed = standard_input().buffer
-    next_line = typed.readline if standard_input().isatty() else partial(next, utf8_lines(typed), b"")
+    next_line = typed.readline if standard_input().isatty() else partial(next, bounded_lines(typed), b"")
     for section, words in enumerate(_ASKED):
         click.echo(f"{text_parser.SECTIONS[section]}: {words}", err=True)
         while line := next_line().strip():

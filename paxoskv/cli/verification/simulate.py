@@ -17,6 +17,7 @@ from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import escape, print_document, print_result, table
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.internal.command_lines import command_line
+from paxoskv.internal.small_files import read_small
 from paxoskv.internal.text_encoding import to_utf8
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds
 from paxoskv.verification.simulator.plans import plan_files
@@ -38,7 +39,7 @@ _BAR_WIDTH = 30
 
 
 @click.command("simulate")
-@click.option("--seeds", type=click.IntRange(1), default=200, help="Number of seeds to run (default: 200).")
+@click.option("--seeds", type=click.IntRange(1, 10**18), default=200, help="Number of seeds to run (default: 200).")
 @click.option("--first-seed", type=click.IntRange(0), default=1, help="First seed to run (default: 1).")
 @click.option("--seed", type=click.IntRange(0), help="Run this one seed, and shrink it if it fails.")
 @click.option("--nodes", type=click.Choice(["3", "5"]), help="Cluster size (default: set by the seed).")
@@ -117,8 +118,8 @@ def parse_kinds(faults: str) -> Sequence[str]:
 def read_plan(path: Path) -> Plan:
     """Return the plan in a file. Raises: Failure."""
     try:
-        return plan_files.read_plan(to_utf8(path.read_bytes()).decode())
-    except ValueError as error:
+        return plan_files.read_plan(to_utf8(read_small(path)).decode())
+    except (ValueError, RecursionError) as error:
         raise UsageFailure(f"{path} cannot be replayed: {error}") from None
 
 

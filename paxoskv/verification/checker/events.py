@@ -32,6 +32,7 @@ from __future__ import annotations
 import base64
 import binascii
 import json
+import sys
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
@@ -228,6 +229,8 @@ def _number(fields: dict[str, Any], name: str) -> int | None:
     number = fields.get(name)
     if number is not None and (type(number) is not int or number < 0):
         raise ValueError(f"{name} is a whole number from 0, not {number!r:.40}")
+    if name == "time" and number is not None and number > sys.float_info.max:  # Reports divide it.
+        raise ValueError("time is too large for a number of nanoseconds")
     return number
 
 
@@ -338,7 +341,7 @@ def _compare(raw: Any, text: Text) -> tuple[bytes, bytes | None]:
 
 def _step(raw: Any, text: Text) -> Step:
     f, *rest = _array(raw) or [None]
-    if f not in _ARGUMENTS or len(rest) != _ARGUMENTS[f]:
+    if not isinstance(f, str) or f not in _ARGUMENTS or len(rest) != _ARGUMENTS[f]:
         raise ValueError(f"a step of a txn is get, delete, put, append or incr with a key and its value: {raw!r:.60}")
     step = Step(f, _key(rest[0], text), text(rest[1]) if len(rest) > 1 else None)
     if len(rest) > 1 and (step.value is None or (f == INCR and number_of(step.value) is None)):
