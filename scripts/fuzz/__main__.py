@@ -1,4 +1,4 @@
-"""Feed every port and decoder with mutated frames: python -m scripts.fuzz --help
+"""Feed every port and decoder with mutated frames, and every command with bad input: python -m scripts.fuzz --help
 
 Only documented errors may be raised, a faulty connection must be closed, memory must stay bounded, and valid clients
 must be served afterwards (H1 to H5, H7, H10, H14). The same seed repeats a run. A finding names the batch that

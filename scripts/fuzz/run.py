@@ -17,13 +17,14 @@ from unittest import mock
 
 from paxoskv.net.stream import FrameStream
 from scripts.fuzz.clients import CLIENTS
+from scripts.fuzz.command_lines import COMMAND_LINES
 from scripts.fuzz.decoders import DECODERS
 from scripts.fuzz.grpc import GRPC
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.ports import PORTS
 from scripts.fuzz.target import Tally, Target
 
-TARGETS: tuple[Target, ...] = (*DECODERS, *GRPC, *PORTS, *CLIENTS)
+TARGETS: tuple[Target, ...] = (*DECODERS, *GRPC, *PORTS, *CLIENTS, COMMAND_LINES)
 BATCHES_PER_JOB = 10
 
 
@@ -92,7 +93,7 @@ def _raise(stream: FrameStream, error: Exception) -> NoReturn:
 def jobs_for(targets: Sequence[Target], inputs: int, seed: int, first: int) -> Iterator[Job]:
     """Yield jobs with about `inputs` inputs in total. Targets alternate, so an interrupted run has covered them all."""
     share = max(inputs // len(targets), 1)
-    batches = {target.name: -(-share // target.inputs) for target in targets}
+    batches = {target.name: -(-share // (target.inputs * target.weight)) for target in targets}
     at = 0
     while any(at < count for count in batches.values()):
         for name, count in batches.items():

@@ -45,11 +45,15 @@ Batch = Callable[[Noise, int, Tally], Coroutine[None, None, None] | None]
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """One port or decoder. inputs: per batch. Each batch has its own seed, so it can be repeated alone."""
+    """One port or decoder. inputs: per batch. Each batch has its own seed, so it can be repeated alone.
+
+    weight: how many of a run's inputs each of its own counts as, because it takes so much longer.
+    """
 
     name: str
     inputs: int
     run: Batch
+    weight: int = 1
 
 
 def decoder(make: Callable[[Noise], object], take: Callable[..., object], *refusals: type[Exception]) -> Batch:
