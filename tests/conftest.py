@@ -11,7 +11,8 @@ import time
 import uuid
 from collections.abc import Generator, Iterator
 from contextlib import suppress
-from functools import cache
+from dataclasses import replace
+from functools import cache, partialmethod
 from hashlib import scrypt
 
 import pytest
@@ -19,6 +20,9 @@ from hypothesis import HealthCheck, settings
 
 from paxoskv.client.client import OPENED
 from paxoskv.internal.gc_tuning import collect_seldom
+from paxoskv.storage.checkpoint_framing import Checksum
+from paxoskv.storage.checkpoints import Checkpoints
+from paxoskv.storage.identity import FORMAT_XXH64, encode_identity
 from tests.loops import close_late_connections, close_patiently
 from tests.support import POLL_S, RESERVED_PORTS, RUNS_LONG_TESTS, SESSION_VARIABLE, PortLease, processes_with
 
@@ -140,6 +144,20 @@ def unrepeated(monkeypatch: pytest.MonkeyPatch) -> None:
     """Clients repeat no request after a pause of the machine, so that a test on real time can count requests."""
     monkeypatch.setattr("paxoskv.client.client.SILENCE_S_MAX", 60.0)
     monkeypatch.setattr("paxoskv.client.transport.session.SILENT_S_MAX", 60.0)
+
+
+@pytest.fixture(scope="module", params=["blake2b", "xxh64"])
+def both_formats(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Run a module in each stored format. In the newer one, even the smallest vote of this process gets XXH64."""
+    with pytest.MonkeyPatch.context() as patch:
+        if request.param == "xxh64":
+            patch.setattr("paxoskv.storage.records.XXH64_BYTES_MIN", 0)
+            patch.setattr(
+                "paxoskv.storage.journal_creation.encode_identity",
+                lambda identity: encode_identity(replace(identity, format=FORMAT_XXH64)),
+            )
+            patch.setattr(Checkpoints, "save", partialmethod(Checkpoints.save, kind=Checksum.XXH64))
+        yield
 
 
 @pytest.fixture(scope="module")

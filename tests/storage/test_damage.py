@@ -18,6 +18,8 @@ from paxoskv.storage.records import PeerRecord
 from paxoskv.storage.vote_scan import Recovered
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, replayed, tamper, vote, written
 
+pytestmark = pytest.mark.usefixtures("both_formats")
+
 COLUMNS = ("slot_copy", "round", "node", "commit_slot", "seq", "checksum")
 
 

@@ -19,6 +19,8 @@ from paxoskv.verification.verifier.exhaustive.bit_flip_worker import Flip, Memor
 from paxoskv.verification.verifier.exhaustive.power_failure import Files, read_files
 from tests.storage.journals import B1, B2, CLUSTER, NODE, opened, vote
 
+pytestmark = pytest.mark.usefixtures("both_formats")
+
 EVERY = 101
 """A prime, so that every offset in a page and every bit is hit on some page."""
 

@@ -39,15 +39,17 @@ def test_a_vote_comes_back_as_it_was(slot: int, round_: int, node: int, commit: 
 
 @pytest.mark.parametrize("column", range(8))
 @pytest.mark.parametrize("wrong", [None, 0, 8, -1, 1.5, b"", b"some valuf", "text", (1 << 62)])
+@pytest.mark.usefixtures("both_formats")
 def test_any_changed_column_makes_a_vote_damaged(column: int, wrong: object) -> None:
-    row = list(encode_vote(SEAL, RECORD))
+    row = list(encode_vote(SEAL, RECORD, uses_xxh64=True))
     row[column] = wrong
     assert decode_vote(SEAL, tuple(row)) is None
 
 
 @pytest.mark.parametrize("bit", range(80))
+@pytest.mark.usefixtures("both_formats")
 def test_any_flipped_bit_of_the_value_makes_a_vote_damaged(bit: int) -> None:
-    *numbers, value = encode_vote(SEAL, RECORD)
+    *numbers, value = encode_vote(SEAL, RECORD, uses_xxh64=True)
     flipped = (int.from_bytes(value, "big") ^ (1 << bit)).to_bytes(len(value), "big")
     assert decode_vote(SEAL, (*numbers, flipped)) is None
 

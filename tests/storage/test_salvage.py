@@ -16,7 +16,7 @@ from paxoskv.storage.sqlite_connection import Connection
 from paxoskv.storage.startup_checks import JOURNAL_NAME, PAGE_BYTES, WAL_NAME
 from tests.storage.journals import CLUSTER, opened, vote, written
 
-pytestmark = pytest.mark.core
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("both_formats")]
 
 
 def test_a_copy_has_zeros_for_what_the_disk_cannot_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

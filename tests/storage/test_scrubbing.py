@@ -15,7 +15,7 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import PeerRecord
 from tests.storage.journals import B1, B2, B3, CLUSTER, NODE, Disk, opened, vote, written
 
-pytestmark = pytest.mark.core
+pytestmark = [pytest.mark.core, pytest.mark.usefixtures("both_formats")]
 
 PEERS = {2: PeerRecord("aa", 5), 3: PeerRecord("bb", 6)}
 

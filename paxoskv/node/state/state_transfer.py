@@ -239,10 +239,16 @@ class StateTransfer:
         await asyncio.sleep(0 if votes else RETRY_S)
 
     async def _fetched_from(self, peer: NodeId) -> Head:
-        """Fetch a peer's state into the file FETCHED, durably. Raises: _Unusable, CheckpointDamaged."""
+        """Fetch a peer's state into the file FETCHED, durably. Raises: _Unusable, CheckpointDamaged, DiskFull.
+
+        This node may have missed the end of an upgrade. It then takes the format of the file before it uses it (P82).
+        """
         await self._fetch(peer)
         await self._folder.flush(FETCHED)
-        return await self._checkpoints.head(FETCHED)
+        head = await self._checkpoints.head(FETCHED)
+        if await self._checkpoints.has_xxh64(FETCHED):
+            await self._journal.switch_to_xxh64()
+        return head
 
     async def _fetch(self, peer: NodeId) -> None:
         """Write all parts to a file. Start over if the peer has written a new checkpoint meanwhile."""

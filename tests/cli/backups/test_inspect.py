@@ -29,6 +29,8 @@ from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from tests.backup.making import machine_of, sent, write
 from tests.cli.conftest import Call
 
+pytestmark = pytest.mark.usefixtures("both_formats")
+
 RELEASED = Path(__file__).parents[2] / "released"
 
 
@@ -38,7 +40,7 @@ def picture(directory: Path) -> dict[str, tuple[bytes, int]]:
 
 
 @pytest.fixture(scope="module")
-def crashed(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def crashed(tmp_path_factory: pytest.TempPathFactory, both_formats: None) -> Path:
     """What a node leaves behind that was killed, its latest votes in the write-ahead log alone."""
     directory = tmp_path_factory.mktemp("crashed") / "node1"
     patient = {"election_timeout_s": 60}  # an election after a slow sync would shift the slots

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
+from paxoskv.internal.time_budget import LoopScheduler
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state_machine import Machine
+from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoint_framing import Head
 from paxoskv.storage.checkpoints import Checkpoints
-from tests.node.lab import OPEN
-from tests.storage.journals import opened, vote, written
+from tests.node.lab import OPEN, FakeMesh, configured
+from tests.storage.journals import B1, opened, vote, written
 
 new = partial(Machine, KvLimits())
 HIGH = Ballot(9, 3)
@@ -41,3 +46,12 @@ async def directory(path: Path, *, states: tuple[int, ...], trimmed: int = 0) ->
         if trimmed:
             await journal.trim(trimmed)
     return checkpoints
+
+
+def checkpointer_of(checkpoints, journal, machine, mesh=None, scheduler=None) -> Checkpointer:
+    """One of a node that has nobody to ask."""
+    replica = SimpleNamespace(node=1, members=[1], promised=HIGH, log=SimpleNamespace(chosen_ballot=B1))
+    replica.damaged_slots = []
+    engine: Any = SimpleNamespace(machine=machine, replica=replica, on_trim=lambda slot: None)
+    scheduler = scheduler or LoopScheduler(asyncio.get_running_loop(), lambda: 0.0)
+    return Checkpointer(configured(scrub_s=0), engine, mesh or FakeMesh(), journal, checkpoints, scheduler)

@@ -345,7 +345,7 @@ async def test_the_journal_is_trimmed_to_the_confirmed_slot_or_fully_after_a_lon
     checkpoints = SimpleNamespace(save=save, slot=0, safe_slot=40, heads=[], sizes=[], saving=asyncio.Lock())
     checkpoints.check_room, checkpoints.removable_bytes = check_room, 0
     checkpoints.is_large, checkpoints.make_room, checkpoints.moved_bytes = False, make_room, 0
-    journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={})
+    journal = SimpleNamespace(trim=trim, compacted_slot=0, value_bytes=0, notes={}, uses_xxh64=False)
     scheduler = LoopScheduler(asyncio.get_running_loop(), lambda: 0.0)
     checkpointer = Checkpointer(configured(scrub_s=0), engine, FakeMesh(), journal, checkpoints, scheduler)
     checkpointer.digests.hear(2, {20: "a"})

@@ -16,6 +16,8 @@ from paxoskv.storage.journal import Journal
 from tests.storage.journals import B1, Disk, opened, sqlite_error, vote
 from tests.support import eventually
 
+pytestmark = pytest.mark.usefixtures("both_formats")
+
 
 class ScrubberHarness:
     """A scrubber over a journal. reported: slots, in order. now_s: what its clock shows."""
