@@ -1,8 +1,8 @@
 """Upgrade a cluster of the previous release node by node under load: python -m scripts.upgrade --help
 
 The cluster is upgraded, downgraded and upgraded again. Then all nodes are killed before another downgrade and upgrade,
-and the upgrade is finished. Meanwhile clients write, count, take a lock in turns, and watch leases and keys with a TTL
-run out. The released command line takes a backup and reads the status at every stage.
+and the upgrade is finished. Meanwhile clients write small and large values, count, take a lock in turns, and watch
+leases and keys with a TTL run out. The released command line takes a backup and reads the status at every stage.
 
 The nodes use TLS unless you pass `--no-tls`. The released `status` connects to them directly, and the other clients go
 through proxies that speak TLS for them. With `--round-trip-ms 150`, the messages between the nodes are delayed as on
@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -40,7 +41,7 @@ ROOT = Path(__file__).parents[1]
 COMMITS: dict[str, str] = tomllib.loads((ROOT / "tests/released/commits.toml").read_text(encoding="utf-8"))
 PREVIOUS_RELEASE = COMMITS[PREVIOUS_VERSION]
 UNFINISHED_RELEASE = COMMITS["0.3.0"]
-"""The newest release whose upgrade to this one has something to finish."""
+"""The newest release whose upgrade to this one turns on new commands."""
 
 PATIENCE_S = 60.0
 SHORT_TTL_S = 3.0
@@ -48,6 +49,10 @@ LONG_TTL_S = 3_600.0
 LOCK_TTL_S = 20.0
 ROUNDING_S = 0.002
 """Log time is counted in whole milliseconds."""
+
+LARGE_KEYS, LARGE_BYTES = 8, 256 << 10
+SWITCHED = "switched to XXH64"
+"""What a node logs when its directory gets the format that 0.13.0 refuses."""
 
 
 class Broken(Exception):
@@ -68,6 +73,7 @@ class Load:
         self._kv = kv
         self._numbers = count()
         self._written: set[bytes] = set()
+        self._large: dict[bytes, bytes] = {}
         self._token = 0
         self._is_locked = False
         self._is_over = False
@@ -79,12 +85,14 @@ class Load:
         await kv.put("long/ttl", "", ttl_s=LONG_TTL_S)
         lease = await kv.grant(LONG_TTL_S)
         await kv.put("long/leased", "", lease=lease.lease)
-        works = (self.write, self.increment, self.limit_rate, self.expire_key, self.expire_lease, *[self.lock] * 3)
+        works = [self.write, self.write_large, self.increment, self.limit_rate, self.expire_key, self.expire_lease]
         async with asyncio.TaskGroup() as group:
-            for work in works:
+            for work in (*works, *[self.lock] * 3):
                 group.create_task(self._repeat(work))
         lost = self._written - {entry.key async for entry in kv.scan("written/")}
         demand(not lost, f"{len(lost)} acknowledged writes are lost")
+        large = {entry.key: entry.value async for entry in kv.scan("large/")}
+        demand(large == self._large, "a large value is lost or outdated")
         demand((await kv.incr("counter", 0)).value == self.done["increment"], "the counter is wrong")
         demand((await kv.count("long/")).keys == 2, "a key with a long TTL or lease is gone")
         left_s = await kv.ttl("long/ttl") or 0.0
@@ -104,6 +112,13 @@ class Load:
         key = b"written/%d" % next(self._numbers)
         await self._kv.put(key, "")
         self._written.add(key)
+
+    async def write_large(self) -> None:
+        """Overwrite a large value. Its checksum depends on the format, and it makes the nodes write checkpoints."""
+        key, value = b"large/%d" % (self.done["write_large"] % LARGE_KEYS), os.urandom(LARGE_BYTES)
+        await self._kv.put(key, value)
+        self._large[key] = value
+        await asyncio.sleep(0.1)
 
     async def increment(self) -> None:
         """Count exactly once."""
@@ -170,6 +185,7 @@ class Operator:
         is_changed = json.loads(await self._say(THIS, "upgrade", "finish", "-o", "json"))["changed"]
         await self._demand_rollback(is_possible=FEATURES == PREVIOUS_FEATURES)
         if is_changed:
+            await self._demand_switch()
             await self._demand_refusal(self._cluster.nodes[0])
         else:
             await self._roll(self._previous)
@@ -211,6 +227,15 @@ class Operator:
         status = json.loads(await self._say(THIS, "status", "-o", "json"))
         demand(status["can_downgrade"] == is_possible, f"can_downgrade is not {is_possible}")
 
+    async def _demand_switch(self) -> None:
+        """Wait until each node has switched its format. The processes have run since before the upgrade's end."""
+        processes = [self._cluster.member(node).process for node in self._cluster.nodes]
+
+        async def have_switched() -> bool | None:
+            return all(process is not None and SWITCHED in process.output() for process in processes) or None
+
+        demand(await poll(have_switched, deadline(PATIENCE_S)), "a node keeps the old format")
+
     async def _demand_refusal(self, node: int) -> None:
         """Downgrade a node although a rollback is ruled out."""
         await self._cluster.terminate(node)
@@ -218,9 +243,10 @@ class Operator:
         process = await self._cluster.start(node, may_end=True)
 
         async def is_told() -> bool | None:
-            return any(words in process.output() for words in ("upgrade it", "requires a newer version")) or None
+            return "Start the node with the version that made it" in process.output() or None
 
         demand(await poll(is_told, deadline(PATIENCE_S)), f"node {node} is not told to upgrade: {process.last_words()}")
+        demand("damaged" not in process.output(), f"node {node} calls its directory damaged: {process.last_words()}")
 
     async def _say(self, build: Build, *words: str) -> str:
         """Run a command, and return its output."""

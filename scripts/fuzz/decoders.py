@@ -126,12 +126,15 @@ def _take_answer(payload: bytes) -> None:
 
 _SEAL = records.RowChecksums(samples.CLUSTER)
 _VOTE = records.encode_vote(_SEAL, records.VoteRecord(7, Vote(Ballot(3, 2), b"some value"), 6, 99))
+_LARGE = Vote(Ballot(3, 2), bytes(records.XXH64_BYTES_MIN))
+_LARGE_VOTE = records.encode_vote(_SEAL, records.VoteRecord(7, _LARGE, 6, 99), uses_xxh64=True)
 _PROMISE = records.encode_promise(_SEAL, records.PromiseRecord(Ballot(3, 2), 9))
 _COMPACTION = records.encode_compaction(_SEAL, records.CompactionRecord(4, 9))
 _PEER = records.encode_peer(_SEAL, 2, records.PeerRecord("22bb", 9))
 _IDENTITY = encode_identity(Identity(samples.CLUSTER, 1, "22bb"))
 _ROWS: tuple[tuple[Callable[[records.Row], object], records.Row], ...] = (
     (partial(records.decode_vote, _SEAL), _VOTE),
+    (partial(records.decode_vote, _SEAL), _LARGE_VOTE),
     (partial(records.decode_promise, _SEAL), _PROMISE),
     (partial(records.decode_compaction, _SEAL), _COMPACTION),
     (partial(records.decode_peer, _SEAL), _PEER),

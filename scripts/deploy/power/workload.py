@@ -10,12 +10,13 @@ from ssl import SSLContext
 
 import paxoskv
 from paxoskv.launcher.nodes import Status, try_status
+from paxoskv.storage.records import XXH64_BYTES_MIN
 from scripts.cluster import wait_for
 from scripts.deploy.power.timeline import Acknowledged
 
 PREFIX = b"written/"
-VALUE_BYTES = (20, 20, 200, 1000, 9000)
-"""A commit of the largest spans several pages."""
+VALUE_BYTES = (20, 20, 200, 1000, 9000) * 2 + (XXH64_BYTES_MIN,)
+"""A commit of the larger ones spans several pages. The vote of the largest has the other kind of checksum."""
 
 
 def value_of(key: bytes) -> bytes:

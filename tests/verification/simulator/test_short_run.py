@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.client.transport.session import Session
+from paxoskv.storage import checkpoints, journal
+from paxoskv.storage.checkpoint_framing import Checksum
 from paxoskv.verification.simulator import CATALOGUE, MARKS, draw, run_plan, run_seeds
 
 pytestmark = pytest.mark.core
@@ -28,3 +30,21 @@ def test_clients_skip_numbers_after_a_change_of_connection(monkeypatch) -> None:
         if skips:
             return
     raise AssertionError("no client has skipped numbers")
+
+
+def test_simulated_nodes_write_votes_and_checkpoints_with_xxh64(monkeypatch) -> None:
+    """P82. The checks of a run then cover that format."""
+    seen, encode, framer = set(), journal.encode_vote, checkpoints.Framer
+
+    def encoded(seal, record, uses_xxh64):
+        row = encode(seal, record, uses_xxh64)
+        seen.add("old vote" if row == encode(seal, record) else "new vote")
+        return row
+
+    monkeypatch.setattr(journal, "encode_vote", encoded)
+    monkeypatch.setattr(checkpoints, "Framer", lambda kind: seen.add(kind) or framer(kind))
+    for seed in range(3, 20):
+        assert run_plan(draw(seed, 3, ("kill",))).passed
+        if seen >= {"old vote", "new vote", Checksum.XXH64}:
+            return
+    raise AssertionError(f"the nodes have written only {seen}")

@@ -74,6 +74,9 @@ TICK = "paxoskv.node.server.TICK_S"
 TICKS_S = (0.01, 0.02, 0.04)
 """The interval between ticks of a node's core. It is coarser than in production, to keep runs short."""
 
+XXH64_BYTES_MIN = 32
+"""Simulated votes are small. With this limit, every run has both kinds of checksum once its nodes have switched."""
+
 _DIALLING = ("node.process.joining", "client.transport.endpoint_selection", "client.transport.connection")
 """The modules that connect to hosts by name."""
 
@@ -132,6 +135,7 @@ def turned(settings: Mapping[str, float], limits: Mapping[str, int], world: Worl
     clients = world.rng("clients' own")
     values: dict[str, Any] = {
         **settings,
+        "paxoskv.storage.records.XXH64_BYTES_MIN": XXH64_BYTES_MIN,
         "paxoskv.net.peer_link.random": world.rng("links' own"),
         "paxoskv.node.keys.write_forwarding.random": world.rng("forwards' own"),
         **{f"paxoskv.{place}.Dialler": SimulatedDialler for place in _DIALLING},

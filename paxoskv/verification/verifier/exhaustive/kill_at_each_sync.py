@@ -16,6 +16,7 @@ from pathlib import Path
 from random import Random
 
 from paxoskv import Client, PaxoskvError, connect
+from paxoskv.storage.records import XXH64_BYTES_MIN
 from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.links.link_faults import HEALTHY, Disturbance
 from paxoskv.verification.testbed.shim.library import Page, prepare
@@ -193,7 +194,10 @@ class SyncRun:
         return ledger
 
     async def _script(self, ledger: Ledger) -> None:
-        """Run small writes, large ones, a pause with a checkpoint, an election, more writes and a shutdown."""
+        """Run small writes, large ones, a pause with a checkpoint, an election, more writes and a shutdown.
+
+        The nodes switch to XXH64 meanwhile, and every second one of the last writes is large enough to use it.
+        """
         with suppress(PaxoskvError):
             async with connect(self._cluster.endpoints[:2], timeout_s=WRITE_TIMEOUT_S) as kv:
                 for place in range(SMALL_WRITES):
@@ -204,7 +208,7 @@ class SyncRun:
                 await asyncio.sleep(IDLE_S)
                 await self._cut()
                 for place in range(LAST_WRITES):
-                    await ledger.put(kv, f"last-{place}", f"{place}")
+                    await ledger.put(kv, f"last-{place}", f"{place}".rjust(place % 2 * XXH64_BYTES_MIN, "."))
         await self._cluster.terminate(VICTIM)
 
     async def _put_large(self, kv: Client, ledger: Ledger, place: int) -> None:
