@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import closing, suppress
 
 import pytest
 
@@ -333,3 +333,17 @@ async def test_no_other_node_is_dialled_while_one_checks_the_password(trio: list
     trio[0].always["login"] = after(2, raw(protocol.OK, "token"))
     async with connect(trio, user="ann", password="secret"):
         assert [node.accepted for node in trio] == [1, 0, 0]
+
+
+async def test_a_load_balancer_is_dialled_again_when_it_has_led_to_a_silent_node(trio: list[FakeNode]) -> None:
+    cut_off, silent, serving = trio
+    cut_off.always["get"], silent.greeting = UNAVAILABLE, b""
+    balancer, turns = FakeNode(), iter([cut_off, silent, *[cut_off] * 3, serving])
+    for node in trio:
+        node.leader = 0
+    loop = asyncio.get_running_loop()
+    with closing(await loop.create_server(lambda: FakeConnection(next(turns)), "127.0.0.1", balancer.port)):
+        async with client.connect(balancer.endpoint) as kv:
+            began_s = loop.time()
+            await kv.get("k")
+            assert loop.time() - began_s > 1.5, "the present node is not dialled without a pause"
