@@ -87,8 +87,9 @@ class Run(ABC):
     def _process(
         self, command: Sequence[str], environment: Mapping[str, str] | None
     ) -> Iterator[subprocess.Popen[bytes]]:
+        # Linux may divide processor time among sessions. In ours, all workers together would get the share of one node.
         with subprocess.Popen(
-            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, process_group=0
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=environment, start_new_session=True
         ) as process:
             reader = Thread(target=self._read, args=(process.stdout,))
             reader.start()

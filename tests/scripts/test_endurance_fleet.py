@@ -83,6 +83,12 @@ def test_the_fleet_works_again_only_after_a_new_term_and_a_new_put_that_was_seen
     assert not any(judge.works_since(ledger_of(set(events) - {one}), 1, 9) for one in events)
 
 
+def test_the_longest_pause_is_that_of_one_client_and_includes_its_failed_puts():
+    ends = [(0, 1), (0, 10), (1, 11), (1, 13), (0, 16), (1, 30)]
+    ledger = ledger_of(Put("w", client, ended_s, ended_s - 1, ended_s) for client, ended_s in ends)
+    assert judge.longest_pause_s(ledger, 10, 20) == 6
+
+
 @pytest.mark.parametrize("is_blocking", [False, True], ids=["asyncio", "blocking"])
 @pytest.mark.parametrize("is_robbed", [False, True], ids=["kept", "lost"])
 def test_a_client_shows_whether_it_has_kept_its_lock(is_blocking, is_robbed, paxoskv_redirect, monkeypatch):

@@ -49,6 +49,17 @@ def works_since(ledger: Ledger, clients: int, since_s: float) -> bool:
     return len(working) == clients and any(term.began_s > since_s for term in ledger.of(Held))
 
 
+def longest_pause_s(ledger: Ledger, began_s: float, ended_s: float) -> float:
+    """Return the longest time between two acknowledged puts of a client, among those that end in a period."""
+    before_s: dict[int, float] = {}
+    longest_s = 0.0
+    for one in ledger.of(Put):
+        if began_s < one.ended_s <= ended_s:
+            longest_s = max(longest_s, one.ended_s - before_s.get(one.client, one.began_s))
+        before_s[one.client] = one.ended_s
+    return longest_s
+
+
 def _unseen(ledger: Ledger) -> list[Put]:
     seen = {one.revision for one in ledger.of(Seen)}
     return [one for one in ledger.of(Put) if one.revision not in seen]

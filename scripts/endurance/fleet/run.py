@@ -44,12 +44,11 @@ class FleetRun(Run):
         return faults
 
     def table(self) -> Iterator[str]:
-        yield f"{'procedure':<24}{'duration':>10}{'longest put':>14}{'exceptions':>12}{'load per core':>16}"
+        yield f"{'procedure':<24}{'duration':>10}{'longest pause':>15}{'exceptions':>12}{'load per core':>16}"
         for name, began_s, ended_s, load in self._steps:
-            puts = [one for one in self._ledger.of(Put) if began_s < one.ended_s <= ended_s]
-            longest_s = max(one.ended_s - one.began_s for one in puts)
+            pause_s = judge.longest_pause_s(self._ledger, began_s, ended_s)
             errors = sum(began_s < one.ended_s <= ended_s for part in self.ledgers.values() for one in part.of(Raised))
-            yield f"{name:<24}{ended_s - began_s:>8.0f} s{longest_s:>12.1f} s{errors:>12,}{load:>16.1f}"
+            yield f"{name:<24}{ended_s - began_s:>8.0f} s{pause_s:>13.1f} s{errors:>12,}{load:>16.1f}"
 
     def summary(self) -> str:
         kept, terms, puts = (len(self._ledger.of(kind)) for kind in (Kept, Held, Put))
