@@ -15,7 +15,12 @@ from subprocess import PIPE, Popen
 import pytest
 
 import paxoskv
+from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.migration.from_etcd.etcd_reader import Source
+from paxoskv.cli.migration.from_etcd.mirror import Mirror
+from paxoskv.client.arguments import parse_endpoints
 from paxoskv.etcd import messages as m, methods
+from paxoskv.etcd.client import log_in
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import RpcError
 from paxoskv.node.peers.announced_features import Announcements
@@ -269,3 +274,144 @@ async def test_tls_and_a_password(kind, target, tmp_path_factory, ports, monkeyp
         assert "ends with a line break" in refused["error"]
         monkeypatch.setenv("ETCDCTL_PASSWORD", "open sesame")
         assert (await copy(url, target, *tls, "--etcd-user", "root", "--timeout", "30"))["keys"] == 1
+
+
+# One prefix, read by a user who may read nothing else, beside neighbours in both clusters
+
+AS_SHOP = ("--etcd-user", "shop", "--timeout", "30")
+SHOP = (*AS_SHOP, "--etcd-prefix", "/shop/")
+
+
+@pytest.fixture
+async def shared_etcd(start_etcd, monkeypatch):
+    """The source, as root. The user `shop` may only read /shop/."""
+    source = await start_etcd()
+    for name in ("root", "shop"):
+        await source(methods.USER_ADD, name, "secret", m.UserAddOptions())
+        await source(methods.ROLE_ADD, name)
+        await source(methods.USER_GRANT, name, name)
+    await source(methods.ROLE_GRANT, "shop", m.Permission(m.PermissionType.READ, b"/shop/", b"/shop0"))
+    await source(methods.AUTH_ENABLE)
+    await log_in(source.channel, "root", "secret")
+    monkeypatch.setenv("ETCDCTL_PASSWORD", "secret")
+    return source
+
+
+@asynccontextmanager
+async def following(etcd, target, *flags):
+    async with importing(etcd.addresses, target.listen_client, *SHOP, *flags) as process:
+        await process.stderr.readuntil(b"following")
+        yield process
+
+
+async def stored(kv):
+    return {entry.key: (entry.value, entry.lease) async for entry in kv.scan("")}
+
+
+async def test_only_the_prefix_and_its_leases_are_copied_and_compared(shared_etcd, target, kv):
+    etcd = shared_etcd
+    await etcd.grant(lease=3)
+    await etcd.put(b"/shop", lease=await etcd.grant(lease=4))
+    await etcd.put(b"/shop/", lease=await etcd.grant(lease=5))
+    await etcd.put(b"/shop/\xff")
+    last = await etcd.put(b"/shop0")
+    beside = dict.fromkeys((b"/shop/old", b"new/shop", b"new/shop0"), (b"ours", 0))
+    for key in (*beside, b"new/shop/old"):
+        await kv.put(key, "ours")
+
+    refused = await copy(etcd.addresses, target, *AS_SHOP, "--etcd-prefix", "/shop", code=77)
+    assert "the keys that begin with '/shop'" in refused["error"]
+    result = await copy(etcd.addresses, target, *SHOP, "--prefix", "new", "--delete")
+    assert result == {"etcd_revision": last, "keys": 2, "leases": 1, "writes": 3, "foreign_keys": 0}
+    assert await stored(kv) == beside | {b"new/shop/": (b"v", 5), b"new/shop/\xff": (b"v", 0)}
+    assert await leases_of(kv) == {5}
+    assert (await kv.get(b"new/shop/")).entry.modified > last
+
+
+async def test_it_follows_and_ends_while_a_neighbour_writes_and_compacts(shared_etcd, target, kv):
+    etcd = shared_etcd
+
+    async def disturb():
+        while True:
+            if (revision := await etcd.put(b"/other/key")) % 20 == 0:
+                await etcd(methods.COMPACT, revision)
+            await asyncio.sleep(0.02)
+
+    await etcd.put(b"/shop/old")
+    async with asyncio.TaskGroup() as tasks:
+        neighbour = tasks.create_task(disturb())
+        async with following(etcd, target) as process:
+            await etcd.put(b"/shop/first")
+            await eventually(lambda: kv.get("/shop/first"), 60)
+            await etcd(methods.DELETE_RANGE, b"/shop/old")
+            last = await etcd.put(b"/shop/last")
+            process.send_signal(signal.SIGINT)
+            assert (await result_of(process))["etcd_revision"] >= last
+        neighbour.cancel()
+    assert await stored(kv) == {b"/shop/first": (b"v", 0), b"/shop/last": (b"v", 0)}
+
+
+async def test_a_lease_that_ends_in_etcd_is_revoked_only_if_nobody_shares_it(shared_etcd, target, kv):
+    etcd = shared_etcd
+    unshared, shared, moved, reassigned = leases = (5, 6, 7, 8)
+    for lease in leases:
+        await etcd.put(b"/shop/%d" % lease, lease=await etcd.grant(lease=lease))
+    await kv.grant(600, id=moved, shared=True)
+    async with following(etcd, target, "--prefix", "new") as process:
+        await kv.put("new/other", "ours", lease=shared)
+        await etcd(methods.REVOKE, unshared)
+
+        async def is_revoked():
+            return unshared not in await leases_of(kv)
+
+        await eventually(is_revoked, 60)
+        pause(process.pid)
+        await etcd.put(b"/shop/8", lease=await etcd.grant(lease=9))
+        for lease in (shared, moved, reassigned):
+            await etcd(methods.REVOKE, lease)
+        await etcd.put(b"/other/last")
+        process.send_signal(signal.SIGINT)
+        process.send_signal(signal.SIGCONT)
+        assert (await result_of(process))["leases"] == 1
+    assert await stored(kv) == {b"new/other": (b"ours", shared), b"new/shop/8": (b"v", 9)}
+    assert await leases_of(kv) == {shared, moved, 9}
+
+
+async def test_an_import_of_all_keys_spares_a_lease_with_keys_outside_its_prefix(start_etcd, target, kv):
+    etcd = await start_etcd()
+    await etcd.put(b"theirs", lease=await etcd.grant(lease=5))
+    async with importing(etcd.addresses, target.listen_client, "--prefix", "new/") as process:
+        await process.stderr.readuntil(b"following")
+        await kv.put("outside", "ours", lease=5)
+        await etcd(methods.REVOKE, 5)
+        process.send_signal(signal.SIGINT)
+        await result_of(process)
+    assert await stored(kv) == {b"outside": (b"ours", 5)}
+
+
+async def test_the_last_changes_of_a_prefix_are_awaited_however_late_they_arrive(start_etcd, kv):
+    etcd = await start_etcd()
+    first, second = b"/shop/first", b"/shop/second"
+    put, delete = m.RequestOp(None, m.PutRequest(second)), m.RequestOp(None, None, m.DeleteRangeRequest(first))
+
+    class LateSource(Source):
+        async def changes(self, after, goal, wait_s=None):
+            return {} if wait_s else await super().changes(after, goal)
+
+    async def keys_after(*steps):
+        await etcd(methods.DELETE_RANGE, second)
+        await etcd.put(first)
+        source = LateSource(parse_endpoints(etcd.addresses.removeprefix("http://")), None, None, 30, print, b"/shop/")
+        mirror, is_following = Mirror(source, kv, True, True, ProgressLine()), asyncio.Event()
+        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+            tasks.create_task(mirror.run(is_following.set))
+            await is_following.wait()
+            for step in steps:
+                await etcd(methods.TXN, success=[step])
+            await etcd.put(b"/other/last")
+            mirror.stop()
+        return list(await stored(kv))
+
+    assert await keys_after(put) == [first, second]
+    assert await keys_after(delete) == []
+    assert await keys_after(delete, put) == [second], "the number of keys is the same"

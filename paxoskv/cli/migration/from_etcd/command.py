@@ -39,17 +39,20 @@ class EtcdOptions(NamedTuple):
     etcd_cert: str | None
     etcd_key: str | None
     etcd_user: str | None
+    etcd_prefix: str | None
 
 
 def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes, overwrite: bool) -> int:
     """Run the import, and print its result. Raises: Failure, PaxoskvError, UsageError."""
     progress = ProgressLine()
     endpoints = parse_endpoints(re.sub(r"https?://|/(?=,|$)", "", options.from_etcd))
-    source = Source(endpoints, _tls(options), _login(options.etcd_user), client.timeout_s, progress.print)
+    tls, login, etcd_prefix = _tls(options), _login(options.etcd_user), _etcd_prefix(options.etcd_prefix)
+    source = Source(endpoints, tls, login, client.timeout_s, progress.print, etcd_prefix)
 
     async def run(kv: Client) -> Mirror:
         target = (kv.scoped(prefix) if prefix else kv).with_timeout(max(client.timeout_s, OUTAGE_S))
-        revision = None if options.keep_revision else Revision(kv, target, progress)
+        writable = target.scoped(etcd_prefix) if etcd_prefix else target
+        revision = None if options.keep_revision else Revision(kv, writable, progress)
         mirror = Mirror(source, target, overwrite, options.delete, progress, revision)
         if options.once:
             mirror.stop()
@@ -85,6 +88,12 @@ def _on_following(mirror: Mirror, progress: ProgressLine) -> None:
     for number in (signal.SIGINT, *stop_signals()):
         loop.add_signal_handler(number, stop)
     progress.print(f"copied {_state(mirror)}; following its changes until Ctrl-C")
+
+
+def _etcd_prefix(text: str | None) -> bytes:
+    if text == "":  # as from a variable that is not set; with --delete, the keys of all other programs would be lost
+        raise click.UsageError("--etcd-prefix is empty. To copy all keys, leave the option out.")
+    return os.fsencode(text or "")
 
 
 def _tls(options: EtcdOptions) -> ssl.SSLContext | None:

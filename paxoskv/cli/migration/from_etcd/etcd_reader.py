@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from itertools import count
 from ssl import SSLContext
 from typing import TypeVar
 
 from paxoskv.cli.common.failures import DENIED, UNAVAILABLE, Failure, UsageFailure
+from paxoskv.cli.common.options import shown
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite
 from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
@@ -21,6 +22,7 @@ from paxoskv.grpc.client import Channel, new_channel
 from paxoskv.grpc.protobuf import MASK_64, signed
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.net.dialling import NO_LOOKUP, SLOW_LOOKUP, Dialler
+from paxoskv.net.protocol import prefix_end
 
 T = TypeVar("T")
 
@@ -42,6 +44,7 @@ class Source:
     """An etcd cluster. Every read may raise Failure or OutOfStep.
 
     login: a user and the password. timeout_s: for one request. report: prints a line of progress.
+    prefix: only the keys that begin with it are asked for, because the user may have no right to read others.
     is_patient: whether to keep trying after all members have failed for twice that time.
     """
 
@@ -52,8 +55,11 @@ class Source:
         login: tuple[str, str] | None,
         timeout_s: float,
         report: Callable[[str], None],
+        prefix: bytes = b"",
     ) -> None:
+        self.prefix = prefix
         self.is_patient = False
+        self._start, self._end = prefix or _ALL, prefix_end(prefix) or _ALL
         self._endpoints = list(endpoints)
         self._diallers = {one: Dialler(one.host, one.port, ssl, patience_s=timeout_s) for one in endpoints}
         self._ssl = ssl
@@ -72,16 +78,16 @@ class Source:
 
     async def revision(self) -> int:
         """Return a revision that includes every finished write."""
-        return (await self._retrying(_header)).revision
+        return (await self._retrying(self._header)).revision
 
     async def pages(self, revision: int) -> AsyncIterator[list[Entry]]:
         """Yield all keys as they were at a revision."""
-        start, limit = _ALL, PAGE_KEYS_MIN
+        start, limit = self._start, PAGE_KEYS_MIN
 
         async def read(channel: Channel) -> m.RangeResponse:
             nonlocal limit
             asked, limit = limit, PAGE_KEYS_MIN  # in case that the page fails because of its size
-            page = await call(channel, methods.RANGE, m.RangeRequest(start, _ALL, asked, revision))
+            page = await call(channel, methods.RANGE, m.RangeRequest(start, self._end, asked, revision))
             limit = min(2 * asked, PAGE_KEYS_MAX) if sum(len(kv.value) for kv in page.kvs) < PAGE_BYTES else asked
             return page
 
@@ -92,16 +98,39 @@ class Source:
             ]
             start = kvs[-1].key + b"\0"
 
-    async def changes(self, after: int, goal: int) -> dict[int, list[KeyWrite]]:
-        """Return a page of changes by revision. `goal` has to exist, because silence before it counts as a failure."""
+    async def unchanged_until(self, revision: int, keys: int) -> int | None:
+        """Return the present revision if the keys are as they were at an earlier one, or None if a change is due.
 
-        async def read(channel: Channel) -> m.WatchResponse:
+        keys: how many there were. If no key is newer and their number is the same, none has been deleted either.
+        etcd reads every key to answer this. A watch's progress would be cheaper, but in many versions of etcd it can
+        overtake the events.
+        """
+        request = m.RangeRequest(self._start, self._end, limit=1, keys_only=True, min_mod_revision=revision + 1)
+
+        async def read(channel: Channel) -> int | None:
+            newer = await call(channel, methods.RANGE, request)
+            return None if newer.kvs or newer.count != keys else _header_of(newer).revision
+
+        return await self._retrying(read)
+
+    async def changes(self, after: int, goal: int, wait_s: float | None = None) -> dict[int, list[KeyWrite]]:
+        """Return a page of changes by revision.
+
+        wait_s: return what has arrived after this time, which may be nothing. Without it, there has to be a change at
+        `goal` or later, because silence counts as a failure.
+        """
+        deadline_s = None if wait_s is None else asyncio.get_running_loop().time() + wait_s
+
+        async def read(channel: Channel) -> m.WatchResponse | None:
             if self._watch is None:
                 self._watch = self._connection.enter_context(stream(channel, methods.WATCH))
                 # One revision early: etcd may leave out the deletes of the very revision at which it was compacted.
-                self._watch.send(m.WatchRequest(m.WatchCreateRequest(_ALL, _ALL, after)))
-            response = await self._watch.receive()
-            if response.canceled:
+                self._watch.send(m.WatchRequest(m.WatchCreateRequest(self._start, self._end, after)))
+            response = None
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline_s):
+                    response = await self._watch.receive()
+            if response is not None and response.canceled:
                 code = Code.OUT_OF_RANGE if response.compact_revision else Code.UNAVAILABLE
                 raise RpcError(code, response.cancel_reason or f"revision {after} has been compacted")
             return response
@@ -109,7 +138,9 @@ class Source:
         revisions: dict[int, list[KeyWrite]] = {}
         size_bytes = 0
         while after < goal and len(revisions) < PAGE_KEYS_MAX and size_bytes < PAGE_BYTES:
-            for event in (await self._retrying(read)).events:
+            if (response := await self._retrying(read)) is None:
+                break
+            for event in response.events:
                 if (kv := event.kv) is not None and kv.mod_revision > after:
                     change = KeyWrite(kv.key) if event.type else KeyWrite(kv.key, kv.value, kv.lease & MASK_64)
                     revisions.setdefault(kv.mod_revision, []).append(change)
@@ -141,7 +172,7 @@ class Source:
                     self._channel = self._channel or await self._connect(endpoint)
                     return await read(self._channel)
             except (OSError, RpcError) as error:
-                _raise_if_final(error, self._login)
+                self._raise_if_final(error)
                 reason = str(error) or f"no answer within {self._timeout_s:g} s"
                 problem = f"{endpoint}: {SLOW_LOOKUP if self._diallers[endpoint].is_looking_up else reason}"
             if self._cluster is not None and endpoint not in problems:
@@ -164,23 +195,27 @@ class Source:
         await self._connection.enter_async_context(channel)
         if self._login is not None:
             await log_in(channel, *self._login)
-        cluster = (await _header(channel)).cluster_id
+        cluster = (await self._header(channel)).cluster_id
         if self._cluster not in (None, cluster):
             raise UsageFailure(f"{endpoint} belongs to another etcd cluster than the one that was copied")
         self._cluster = cluster
         return channel
 
+    async def _header(self, channel: Channel) -> m.ResponseHeader:
+        return _header_of(await call(channel, methods.RANGE, m.RangeRequest(self._start, count_only=True)))
 
-async def _header(channel: Channel) -> m.ResponseHeader:
-    if (header := (await call(channel, methods.RANGE, m.RangeRequest(_ALL, count_only=True))).header) is None:
+    def _raise_if_final(self, error: OSError | RpcError) -> None:
+        """Raise if another member would answer the same."""
+        if isinstance(error, RpcError) and error.code == Code.OUT_OF_RANGE:
+            raise OutOfStep(f"etcd says: {error}")
+        if isinstance(error, RpcError) and any(text in error.message for text in _DENIALS):
+            hint = Login(*self._login).hint if self._login and "authentication failed" in error.message else ""
+            keys = f"the keys that begin with {shown(self.prefix)}" if self.prefix else "all keys"
+            message = f"etcd does not let us read {keys}: {error}{hint}. See --etcd-user and --etcd-prefix"
+            raise Failure(DENIED, "etcd_denied", message)
+
+
+def _header_of(response: m.Response) -> m.ResponseHeader:
+    if response.header is None:
         raise RpcError(Code.INTERNAL, "the response has no header")
-    return header
-
-
-def _raise_if_final(error: OSError | RpcError, login: tuple[str, str] | None) -> None:
-    """Raise if another member would answer the same."""
-    if isinstance(error, RpcError) and error.code == Code.OUT_OF_RANGE:
-        raise OutOfStep(f"etcd says: {error}")
-    if isinstance(error, RpcError) and any(text in error.message for text in _DENIALS):
-        hint = Login(*login).hint if login and "authentication failed" in error.message else ""
-        raise Failure(DENIED, "etcd_denied", f"etcd does not let us read all keys: {error}{hint}. See --etcd-user")
+    return response.header

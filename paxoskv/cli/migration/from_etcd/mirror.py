@@ -1,6 +1,9 @@
 """Copy etcd's keys and leases at one revision, raise our revision above it, then apply etcd's changes.
 
 Nothing is stored about an import. Whenever its state is in doubt, it compares all keys and writes the differences.
+
+With a prefix of etcd, "all keys" are those that begin with it, there and here. Other programs may be using the other
+keys of both clusters, and the same leases.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from paxoskv.client.partial_writes import Tally
 from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import commands
 from paxoskv.kv.command_schema import RaiseRevision
 from paxoskv.kv.limits import KvLimits
@@ -52,8 +56,8 @@ class Mirror:
     """One import. overwrite, delete: whether keys that differ from etcd's, or that etcd lacks, may be changed.
 
     our_revision: None if it is not to be raised.
-    revision: of etcd, up to which everything is here. keys: those that came from etcd. foreign: how many others the
-    last comparison left alone. writes: puts and deletes so far.
+    revision: of etcd, up to which everything is here. keys: those that came from etcd, with their leases. foreign: how
+    many others the last comparison left alone. writes: puts and deletes so far.
     """
 
     def __init__(
@@ -67,7 +71,7 @@ class Mirror:
     ) -> None:
         self.revision = self.foreign = 0
         self.tally = Tally()
-        self.keys: set[bytes] = set()
+        self.keys: dict[bytes, int] = {}
         self.leases = Leases(source, kv)
         self._source = source
         self._kv = kv
@@ -123,23 +127,25 @@ class Mirror:
             self._progress.show(f"import: {len(theirs):,} keys read")
         # Before our keys are read, so that none of them expires unnoticed.
         await self.leases.copy(entry.lease for entry in theirs.values())
-        ours = {entry.key: entry async for entry in self._kv.scan("")}
+        ours = {entry.key: entry async for entry in self._kv.scan(self._source.prefix)}
         self._refuse_conflicts(theirs, ours)
         if self._our_revision is not None:
             await self._our_revision.raise_above(revision)
             await self._write(turned_back(theirs.values(), ours))
         surplus = ours.keys() - theirs.keys()
-        gone = surplus if self._delete else surplus & self.keys
-        self.keys.update(theirs)
+        gone = surplus if self._delete else surplus & self.keys.keys()
+        copied = {key: entry.lease for key, entry in theirs.items()}
+        self.keys.update(copied)
         await self._write([[KeyWrite(key) for key in gone]])
         await self._write(differences(theirs.values(), ours))
-        self.revision, self.keys, self.foreign = revision, set(theirs), len(surplus) - len(gone)
+        self.revision, self.keys, self.foreign = revision, copied, len(surplus) - len(gone)
         if self.foreign:
             self._progress.print(f"{count_text(self.foreign, 'key')} that etcd lacks left in place; see --delete")
 
     def _refuse_conflicts(self, theirs: Mapping[bytes, Entry], ours: Mapping[bytes, Entry]) -> None:
         """After the switch our keys are the newer ones, so running the import again must not replace them."""
-        keys = [key for key in (ours.keys() & theirs.keys()) - self.keys if not holds_the_same(theirs[key], ours[key])]
+        not_copied = (ours.keys() & theirs.keys()) - self.keys.keys()
+        keys = [key for key in not_copied if not holds_the_same(theirs[key], ours[key])]
         if keys and not self._overwrite:
             found = f"found {count_text(len(keys), 'key')} with another value or lease than in etcd"
             raise Failure(NOT_MET, "keys_differ", f"{found}, such as {shown(min(keys))}: --overwrite replaces them")
@@ -147,11 +153,11 @@ class Mirror:
     async def _follow(self) -> None:
         for poll in count():
             if is_last := self._is_stopping:  # these changes may name leases that have ended, and no later poll follows
-                await self._catch_up(await self._source.revision())
-            ended = await self.leases.compare() if is_last or poll % POLLS_PER_LEASE_LIST == 0 else []
-            # A lease is revoked only after the changes before its end, which may have moved keys to other leases.
-            await self._catch_up(await self._source.revision())
-            await self.leases.revoke(ended)
+                await self._catch_up(is_last)
+            if is_last or poll % POLLS_PER_LEASE_LIST == 0:
+                await self._catch_up_with_leases(is_last)
+            else:
+                await self._catch_up(is_last)
             if is_last:
                 if self._our_revision is not None:
                     await self._our_revision.raise_above(self.revision)
@@ -163,17 +169,49 @@ class Mirror:
             self._progress.show(f"import: up to date at etcd's revision {self.revision}")
             await asyncio.sleep(POLL_S)
 
-    async def _catch_up(self, goal: int) -> None:
+    async def _catch_up_with_leases(self, is_last: bool) -> None:
+        """A lease is revoked only after the changes before its end, which may have moved keys to other leases."""
+        if self._source.prefix:  # etcd's list has the leases of others too, and may be denied
+            ended = await self.leases.compare(set(self.keys.values()))
+            await self._catch_up(is_last)
+            ended.difference_update(self.keys.values())  # their last changes are still on the way
+        else:
+            ended = await self.leases.compare(await self._source.leases())
+            await self._catch_up(is_last)
+        await self.leases.revoke(ended)
+
+    async def _catch_up(self, is_last: bool) -> None:
+        """Apply the changes up to etcd's present revision. Those of a prefix are sure to be complete only if is_last.
+
+        The watch of a prefix says nothing about the revisions that others make, so its silence proves nothing. To
+        find out whether a change is due costs etcd too much for every poll.
+        """
+        goal = await self._source.revision()
         if goal < self.revision:
             raise Failure(NOT_MET, "etcd_went_back", f"etcd went back from revision {self.revision} to {goal}")
-        while self.revision < goal:
-            revisions = await self._source.changes(self.revision, goal)
+        if not self._source.prefix:
+            await self._apply_changes(goal)
+        elif not is_last:
+            await self._apply_changes(goal, POLL_S)
+        else:
+            while self.revision < goal:
+                if (present := await self._source.unchanged_until(self.revision, len(self.keys))) is not None:
+                    self.revision = present
+                else:
+                    await self._apply_changes(self.revision + 1)
+                    await self._apply_changes(goal, POLL_S)
+
+    async def _apply_changes(self, goal: int, wait_s: float | None = None) -> None:
+        """Apply changes until one is at `goal` or later, or until none has arrived for `wait_s`."""
+        while revisions := await self._source.changes(self.revision, goal, wait_s):
             changes = [change for changes in revisions.values() for change in changes]
-            last_values = {change.key: change.value for change in changes}
+            last_changes = {change.key: change for change in changes}.values()
             await self.leases.copy(change.lease for change in changes)
-            self.keys.update(last_values)
+            self.keys.update((change.key, change.lease) for change in last_changes)
             await self._write(revisions.values())
-            self.keys.difference_update(key for key, value in last_values.items() if value is None)
+            for change in last_changes:
+                if change.value is None:
+                    del self.keys[change.key]
             self.revision = max(revisions)
 
     async def _write(self, revisions: Iterable[list[KeyWrite]]) -> None:
@@ -219,6 +257,7 @@ class Leases:
         self._kv = kv
         self._renew_at_s: dict[int, float] = {}
         self._ended: set[int] = set()
+        self._granted: set[int] = set()
 
     def __len__(self) -> int:
         return len(self._renew_at_s)
@@ -233,6 +272,7 @@ class Leases:
             found_s = await self._kv.keep_alive(lease)  # an earlier import may have left it
         except LeaseNotFound:
             found_s = (await self._kv.grant(ttl_s or ENDED_TTL_S, id=lease, shared=True)).ttl_s
+            self._granted.add(lease)
         if ttl_s and found_s != ttl_s:
             message = f"lease {lease} has {ttl_s} s in etcd, but a lease of {found_s:g} s has that id here: revoke it"
             raise Failure(NOT_MET, "lease_exists", message)
@@ -240,26 +280,31 @@ class Leases:
         if not ttl_s:
             self._ended.add(lease)
 
-    async def compare(self) -> list[int]:
-        """Copy new leases. Return those that have ended in etcd."""
-        listed = await self._source.leases()
+    async def compare(self, listed: set[int]) -> set[int]:
+        """Copy the new ones among some leases of etcd. Ask for the other copies, and return those that have ended."""
         await self.copy(listed)
         for part in _parts(self._renew_at_s.keys() - listed):
             ttls_s = await self._source.ttls_s(part)
             self._ended.update(lease for lease, ttl_s in zip(part, ttls_s, strict=True) if not ttl_s)
-        return list(self._ended)
+        return set(self._ended)
 
     async def revoke(self, leases: Iterable[int]) -> None:
-        """Revoke leases whose keys have been deleted. Raises: OutOfStep."""
+        """Stop renewing leases whose keys have been deleted, and revoke those that nobody shares. Raises: OutOfStep."""
         for part in _parts(leases):
             if any(await asyncio.gather(*map(self._revoke, part))):
                 raise OutOfStep("a lease that had ended in etcd still held keys")
 
     async def _revoke(self, lease: int) -> int:
+        """Return how many keys of the import the lease still held."""
+        # A lease that was here before may belong to a program that has moved with another prefix, and renews it here.
+        is_ours = lease in self._granted or not self._source.prefix
+        self._granted.discard(lease)
         self._ended.discard(lease)
         self._renew_at_s.pop(lease, None)
-        with suppress(LeaseNotFound):
-            return (await self._kv.revoke(lease)).deleted
+        with suppress(LeaseNotFound, PermissionDenied):  # it is denied if it holds keys that this user may not write
+            found = await self._kv.time_to_live(lease)
+            held = sum(key.startswith(self._source.prefix) for key in found.keys)
+            return (await self._kv.revoke(lease)).deleted if is_ours and held == found.key_count else held
         return 0
 
     async def keep_alive(self) -> NoReturn:
@@ -348,6 +393,6 @@ class Revision:
             await self._target.compact(revision)
         except PermissionDenied:
             self._progress.print(
-                f"only an administrator can compact the history: run `paxoskv compact {revision}`, so that watches"
-                " from etcd's revisions start over"
+                f"only an administrator can compact the history: run `{command_line('paxoskv compact', revision)}`, so"
+                " that watches from etcd's revisions start over"
             )
