@@ -10,6 +10,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import shown
 
 OURS: Final = "paxoskv"
@@ -45,6 +46,11 @@ _KNOWN: Final = {
 """The fields that are imported, and the counters of the source, which the importing cluster replaces with its own."""
 _PLAIN_REDIS: Final = {"type": ("string",), "encoding": ("string", "raw", "embstr", "int"), "db": NOTHING}
 """The fields of a Redis dump, with the contents that describe a plain key of its first database."""
+
+
+def conversion(program: str, *, overwrite: bool = False) -> str:
+    """Return the command that converts FILE with a program for jq, and imports the result."""
+    return f"`{command_line('jq', program, 'FILE')} | {command_line('paxoskv import', '-', overwrite=overwrite)}`"
 
 
 def formats_of(document: Mapping[str, Any]) -> list[str]:
@@ -89,8 +95,8 @@ def may_be_damaged(entry: Mapping[str, Any]) -> bool:
 
 
 _BASE64_LINES: Final = re.compile(r"[A-Za-z0-9+/\r\n]+=?=?\r?\n?")
-ENCODED_DUMP_REMEDY: Final = (
-    r"""use `jq '.value_base64 = (.value | gsub("\\s"; "")) | del(.value)' FILE | paxoskv import - --overwrite`"""
+ENCODED_DUMP_REMEDY: Final = "use " + conversion(
+    r'.value_base64 = (.value | gsub("\\s"; "")) | del(.value)', overwrite=True
 )
 
 
@@ -103,20 +109,24 @@ def is_encoded_dump(entry: Mapping[str, Any]) -> bool:
 
 
 _REDIS_TYPES: Final = ("string", "list", "set", "zset", "hash")
-NESTED_DUMP_ADVICE: Final = (
-    "looks like a dump of redis-dump-load. To import its strings as keys, use"
-    """ `jq 'to_entries[] | {key} + .value | select(.type == "string") | del(select(.ttl < 0).expireat)' FILE"""
-    " | paxoskv import -`"
-)
+_REDIS_TO_LINES: Final = 'to_entries[] | {key} + .value | select(.type == "string") | del(select(.ttl < 0).expireat)'
 """The tool can give a permanent key a negative "ttl" and a past "expireat", for which --keep-ttl would skip the key."""
+_ZNODES_TO_LINES: Final = 'to_entries[] | {key, value_base64: (.value.content // "")}'
+"""The content of a znode without data is null."""
 
 
-def is_nested_dump(document: Mapping[str, Any]) -> bool:
-    """Whether a document seems to be from redis-dump-load, which maps each key to its type and value."""
-    return bool(document) and all(
-        isinstance(entry, dict) and entry.keys() - _EXPIRIES == {"type", "value"} and entry["type"] in _REDIS_TYPES
-        for entry in document.values()
-    )
+def describe_nested_dump(document: Mapping[str, Any]) -> str | None:
+    """Identify a dump that maps each key to an object, as settings may, and say how to convert it. Or return None."""
+    if not document or not all(isinstance(entry, dict) for entry in document.values()):
+        return None
+    if all(one.keys() - _EXPIRIES == {"type", "value"} and one["type"] in _REDIS_TYPES for one in document.values()):
+        return f"looks like a dump of redis-dump-load. To import its strings as keys, use {conversion(_REDIS_TO_LINES)}"
+    if all(path.startswith("/") and one.keys() == {"content", "acls"} for path, one in document.items()):
+        return (
+            "looks like zk-shell's dump of ZooKeeper, whose data is base64. To import each znode as one key, without"
+            f" its ACLs, use {conversion(_ZNODES_TO_LINES)}"
+        )
+    return None
 
 
 def ttl_of(entry: Mapping[str, Any]) -> float | None:
@@ -151,7 +161,8 @@ def _number(name: str, content: Any) -> float:
 
 
 _V2_MARKS: Final = frozenset({"modifiedIndex", "createdIndex"})
-_V2_TO_LINES: Final = "jq 'del(.prevNode) | .. | select(.key? and (.dir | not)) | {key, value}'"
+_V2_TO_LINES: Final = "del(.prevNode) | .. | select(.key? and (.dir | not)) | {key, value}"
+_ETCDDUMP_TO_LINES: Final = ".. | objects | select(.dir | not) | {key, value, ttl}"
 
 
 def name_of_document(document: Any) -> str | None:
@@ -166,8 +177,18 @@ def name_of_document(document: Any) -> str | None:
     node = document.get("node")
     is_answer = isinstance(node, dict) and _is_v2_node(node)
     if is_answer or (_is_v2_node(document) and isinstance(document.get("nodes"), list)):  # as after `jq .node`
-        return f"an answer of etcd's v2 API: use `{_V2_TO_LINES} FILE | paxoskv import -`"
+        return f"an answer of etcd's v2 API: use {conversion(_V2_TO_LINES)}"
     return None
+
+
+def describe_directory(entry: Mapping[str, Any]) -> str | None:
+    """Identify a directory in a file of etcddump, and say how to leave those out. Return None for any other entry."""
+    if entry.get("dir") is not True:
+        return None
+    return (
+        f"is the directory {shown(entry.get('key') or '/')} of etcd's v2 API, as etcddump writes it, and has no value."
+        f" To import the keys without the directories, use {conversion(_ETCDDUMP_TO_LINES)}"
+    )
 
 
 def _is_v2_node(node: Mapping[str, Any]) -> bool:
@@ -195,7 +216,8 @@ def name_of(beginning: bytes, command: str) -> str | None:
     """
     for magic, (program, unpack) in _PACKED.items():
         if beginning.startswith(magic):
-            return f"compressed with {program}: use `{unpack} FILE | paxoskv {command} -`"
+            pipeline = f"{command_line(unpack, 'FILE')} | {command_line('paxoskv', command, '-')}"
+            return f"compressed with {program}: use `{pipeline}`"
     for magic, name in _REDIS.items():
         if beginning.startswith(magic):
             return f"{name} from Redis, which is not supported: see `paxoskv docs export`"
