@@ -415,3 +415,13 @@ async def test_the_last_changes_of_a_prefix_are_awaited_however_late_they_arrive
     assert await keys_after(put) == [first, second]
     assert await keys_after(delete) == []
     assert await keys_after(delete, put) == [second], "the number of keys is the same"
+
+
+@pytest.mark.parametrize("start_etcd", ["paxoskv"], indirect=True)
+async def test_raising_the_revision_ends_the_watches_of_other_keys(start_etcd, target, kv):
+    etcd = await start_etcd()
+    async with kv.watch("ours") as watch:
+        await copy(etcd.addresses, target, "--etcd-prefix", "/shop/")
+        await kv.put("ours", "")
+        with pytest.raises(paxoskv.Compacted):
+            await anext(aiter(watch))

@@ -215,7 +215,7 @@ class Source:
             raise Failure(DENIED, "etcd_denied", message)
 
 
-def _header_of(response: m.Response) -> m.ResponseHeader:
+def _header_of(response: m.RangeResponse) -> m.ResponseHeader:
     if response.header is None:
         raise RpcError(Code.INTERNAL, "the response has no header")
     return response.header
