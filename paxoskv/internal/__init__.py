@@ -5,5 +5,6 @@
 - Measuring: `histogram` and `tcp_progress`.
 - Starting processes: `python_command` and `launch_method`.
 - Advising commands: `command_lines`.
+- Reading a user's file within a bound: `small_files`.
 - Replacing files: `file_replacement`, which uses `draft_names`, `file_modes`, `symbolic_links` and `flushing`.
 """

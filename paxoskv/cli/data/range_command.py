@@ -172,7 +172,7 @@ def _sort_on_disk(
             count = perform(client, fetch)  # print afterwards, because Ctrl-C cannot interrupt a busy event loop
             order = f"field {'DESC' if descending else 'ASC'}, key"
             rows = database.execute(f"SELECT rowid FROM entries ORDER BY {order}")
-            for row in islice(rows, limit or None):
+            for row in islice(rows, min(limit, sys.maxsize) if limit else None):
                 (packed,) = database.execute("SELECT entry FROM entries WHERE rowid = ?", row).fetchone()
                 listing.add([Entry(*unpackb(packed))])
             listing.end(total=count.keys, more=rows.fetchone() is not None, **place(count))

@@ -60,6 +60,11 @@ def test_a_file_that_a_command_only_comes_across_does_not_stop_it(run):
     assert run("put a b", {".paxoskv/cluster.json": "[" * 100_000, ".config/paxoskv/logins.json": HUGE}).code == DONE
 
 
+def test_a_huge_limit_of_a_sorted_range_is_no_limit(run):
+    assert run("put sorted value", {}).code == DONE
+    assert run(f"range sorted --limit {1 << 63} --sort-by version --created-since 1", {}).code == DONE
+
+
 def test_a_command_that_waits_has_taken_its_input(run):
     assert run("watch key", {}).code == DONE
 
