@@ -13,9 +13,9 @@ import pytest
 
 @contextmanager
 def mounted(path: Path, size_bytes: int, files_max: int = 0) -> Iterator[None]:
-    """Mount a file system at a new directory. Skips the test where that is not permitted."""
+    """Mount a file system at a directory, which may be new. Skips the test where that is not permitted."""
     assert os.geteuid() == 0, "mark this test with `pytest.mark.root`, so that it is run with root's rights"
-    path.mkdir(parents=True)
+    path.mkdir(parents=True, exist_ok=True)
     command = ["mount", "-t", "tmpfs", "-o", f"size={size_bytes},nr_inodes={files_max}", "tmpfs", str(path)]
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -44,6 +44,7 @@ from paxoskv.storage.async_files import FLUSH_BYTES
 from paxoskv.storage.checkpoint_framing import PiecesDamaged, Unframer
 from paxoskv.storage.data_directory import has_room, sync, write_through
 from paxoskv.storage.identity import software
+from paxoskv.storage.sqlite_connection import existing_uri
 
 SUFFIX = ".part"
 LOCK_SUFFIX = SUFFIX + draft_names.LOCK_SUFFIX
@@ -233,7 +234,7 @@ class BackupWriter:
         """Yield the connection. Raises: StateDamaged for a violated constraint; OSError for other errors of SQLite."""
         try:
             if self._connection is None:
-                uri = f"{self._draft.absolute().as_uri()}?nolock=1"
+                uri = f"{existing_uri(self._draft)}&nolock=1"
                 self._connection = sqlite3.connect(uri, isolation_level=None, uri=True)
             yield self._connection
         except sqlite3.IntegrityError as error:

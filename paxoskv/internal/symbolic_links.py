@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from itertools import count
 from pathlib import Path
 
 _LINKS_MAX = 40
@@ -16,20 +17,28 @@ _LINKS_MAX = 40
 
 
 def followed(path: Path) -> Path:
-    """Return a path without links to the same file, which need not exist. Raises: OSError, also for a planted link."""
-    reached, ahead, links = Path(), list(reversed(path.parts)), 0
-    while ahead:
-        step = reached / ahead.pop()
-        if not os.path.islink(step):
-            reached = step
-            continue
-        if _may_be_planted(step):
-            problem = f"{step} is another user's symbolic link in a shared folder, so it is not followed"
-            raise PermissionError(errno.EACCES, f"{problem}. If you trust it, give its target instead", str(path))
-        if (links := links + 1) > _LINKS_MAX:
-            raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
-        ahead += reversed(step.readlink().parts)
-    return reached
+    """Return a path to the same file that does not end in a link. The file need not exist.
+
+    Links to folders are checked, but stay in the result: only the kernel knows where one like /proc/PID/root leads.
+    Raises: OSError, also for a planted link.
+    """
+    links = count(1)
+
+    def walk(step: Path, ahead: Path) -> Path:
+        end = step
+        for name in ahead.parts:
+            end = step = step / name
+            if not os.path.islink(step):
+                continue
+            if _may_be_planted(step):
+                problem = f"{step} is another user's symbolic link in a shared folder, so it is not followed"
+                raise PermissionError(errno.EACCES, f"{problem}. If you trust it, give its target instead", str(path))
+            if next(links) > _LINKS_MAX:
+                raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), str(path))
+            end = walk(step.parent, step.readlink())
+        return end
+
+    return walk(Path(), path)
 
 
 def open_or_create(path: Path, mode: int = 0o666) -> int:

@@ -7,6 +7,7 @@ import fcntl
 import os
 import re
 import stat
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +21,7 @@ from paxoskv.storage.data_directory import has_room
 from tests.cli.conftest import Call, Shell, Spawn, ending
 from tests.client.admin.backups import give
 from tests.client.fake import hold
+from tests.disks import mounted
 from tests.shells import AWKWARD, pasted
 from tests.support import eventually
 
@@ -47,6 +49,18 @@ def target(tmp_path: Path) -> Path:
     (tmp_path / "volume").mkdir()
     (path := tmp_path / "volume/old").write_bytes(b"old")
     return path
+
+
+@pytest.fixture
+def container(tmp_path: Path) -> Iterator[Path]:
+    """A link in /proc whose text names another folder than it leads to, as /proc/PID/root of a container does."""
+    (path := tmp_path / "container").mkdir()
+    fd = os.open(path, os.O_RDONLY)
+    try:
+        with mounted(path, 1 << 20):
+            yield Path(f"/proc/self/fd/{fd}")
+    finally:
+        os.close(fd)
 
 
 def mode_of(file: str | Path) -> int:
@@ -97,6 +111,21 @@ def test_an_export_follows_a_chain_of_relative_links_to_a_missing_file(run: Call
     os.symlink("../volume/new", "folder/second")
     assert run(*EXPORT, "first").code == 0
     assert (os.path.islink("first"), sorted(os.listdir(target.parent))) == (True, ["new", "old", "second"])
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("command", [EXPORT, SYSDUMP], ids=" ".join)
+def test_a_file_is_written_into_the_folder_of_another_container(run: Call, container: Path, command) -> None:
+    assert run(*command, str(container / "file")).code == 0
+    assert (os.listdir(container), os.listdir(container.resolve())) == (["file"], [])
+
+
+@pytest.mark.root
+def test_a_backup_reports_no_success_if_sqlite_looks_for_its_draft_elsewhere(run: Call, container: Path) -> None:
+    """SQLite reads the links in a path itself."""
+    outcome = run(*BACKUP, str(container / "db"))
+    assert (outcome.code, "unable to open" in outcome.err) == (2, True)
+    assert os.listdir(container) == os.listdir(container.resolve()) == []
 
 
 def test_a_loop_of_links_is_refused(run: Call) -> None:
