@@ -195,6 +195,12 @@ def test_advice_to_shorten_a_certificate(call: Call, name: str) -> None:
     assert advised(outcome.err) == [["certs", "renew", "--days", "7", "--dir", name, "--", f"-{name}"]]
 
 
+def test_advice_to_renew_an_expired_authority_works(call: Call, name: str) -> None:
+    certs.load_authority().Authority.found(Path(name), "test", days=0)
+    [words] = advised(call("certs", "client", "ana", "--dir", name))
+    assert (call(*words).code, call("certs", "client", "ana", "--dir", name).code) == (0, 0)
+
+
 def test_advice_to_install_a_package(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "executable", f"/{name}/python")
     monkeypatch.delattr("paxoskv.cli.security.certificate_authority", raising=False)
@@ -256,6 +262,7 @@ def test_confirmations_escape_the_names_of_files(call: Call, endpoints: str, tmp
     call("certs", "client", "ana")
     for words in (
         ("inspect", f"{STEERING}.db"),
+        ("export", "--file", f"{STEERING}.jsonl", "--endpoints", endpoints),
         ("backup", f"{STEERING}.new", "--endpoints", endpoints),
         ("restore", f"{STEERING}.db", "--nodes", "1", "--dir", STEERING),
         ("inspect", f"{STEERING}/node1"),

@@ -15,7 +15,7 @@ from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, replaced
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import count_text, entry_document, print_result
+from paxoskv.cli.common.output import count_text, entry_document, escape, print_result
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
@@ -57,7 +57,7 @@ def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int
     print_result(
         client.as_json,
         {"file": str(path), "keys": keys, "revision": revision},
-        f"{path}: revision {revision}, {count_text(keys, 'key')}",
+        escape(f"{path}: revision {revision}, {count_text(keys, 'key')}"),
     )
     return DONE
 
