@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 import click
@@ -57,8 +58,7 @@ class FleetRun(Run):
     def _work(self) -> None:
         processes = min(self._size, PROCESSES_MAX)
         for place in range(processes):
-            arguments = [str(place), str(processes), str(self._size)]
-            self._start(place, clients.__name__, arguments, self._site.install_host())
+            self._start_host(place, processes)
         self._await_work("its start")
         for name in self._procedures:
             click.echo(f"{time.strftime('%X')} {name}, after {len(self._faults_so_far())} faults", err=True)
@@ -66,6 +66,12 @@ class FleetRun(Run):
         time.sleep(DEFAULT_TTL_S)  # A lock that is no longer renewed would still be there.
         self._site.await_health()
         self._dismiss()
+
+    def _start_host(self, place: int, processes: int) -> None:
+        """Start a process, and wait for its clients. The start is not on trial, so it must cause no rush."""
+        self._start(place, clients.__name__, [str(place), str(processes), str(self._size)], self._site.install_host())
+        share = set(range(place, self._size, processes))
+        self._await(f"the clients of process {place}", lambda: share <= {one.client for one in self._ledger.of(Put)})
 
     def _follow(self, name: str) -> None:
         began_s = time.monotonic()
@@ -76,14 +82,16 @@ class FleetRun(Run):
             self.outages.append(judge.interruption(began_s, time.monotonic()))
 
     def _await_work(self, after: str) -> None:
-        since_s = time.monotonic()
+        works = partial(judge.works_since, self._ledger, self._size, time.monotonic())
+        self._await(f"a term, and a put and an event of every client, after {after}", works)
 
-        def works() -> bool:
+    def _await(self, what: str, condition: Callable[[], bool]) -> None:
+        def holds() -> bool:
             self._collect()
             self._require_processes()
-            return judge.works_since(self._ledger, self._size, since_s)
+            return condition()
 
-        wait_for(f"a term, and a put and an event of every client, after {after}", works)
+        wait_for(what, holds)
 
     def _faults_so_far(self) -> list[str]:
         return [*super()._faults_so_far(), *judge.faults_so_far(self._ledger)]
