@@ -52,6 +52,7 @@ SAFETY_RULES = {
         73,
         80,
         81,
+        82,
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""
