@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from paxoskv import connect
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.restore import GAP, found_node
 from paxoskv.kv.state.range_queries import Query
@@ -16,7 +19,11 @@ from paxoskv.node.server import recover
 from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.journal import Journal
-from tests.released.history import versions
+from paxoskv.storage.records import XXH64_BYTES_MIN
+from scripts.upgrade import COMMITS, PATIENCE_S, SWITCHED
+from tests.nodes import config_in, running
+from tests.released.history import earlier_release, versions
+from tests.support import eventually
 
 HERE = Path(__file__).parent
 
@@ -34,3 +41,21 @@ async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name:
     assert {key.hex(): [value.hex(), *numbers] for key, (value, *numbers) in records} == held["keys"]
     assert [[lease.lease, lease.ttl_ms] for lease in machine.list_leases(0, 99)] == held["leases"]
     assert (machine.revision, machine.applied_slot) == (held["revision"] + GAP, held["slot"])
+
+
+@pytest.mark.long
+@pytest.mark.cluster
+@pytest.mark.parametrize("version", versions(since="0.1.0"))
+async def test_a_released_client_takes_a_backup_of_a_node_that_uses_xxh64(version, tmp_path, ports, caplog) -> None:
+    """P82. The state also names a feature that the client does not know."""
+    released = earlier_release(COMMITS[version], tmp_path / "released")
+    config, value = config_in(tmp_path, ports), bytes(XXH64_BYTES_MIN)
+    caplog.set_level("INFO")
+    async with running(config), connect(config.listen_client, timeout_s=PATIENCE_S) as kv:
+        await kv.put("key", "")
+        await eventually(lambda: SWITCHED in caplog.text, PATIENCE_S)
+        await kv.put("key", value)
+        words = ["backup", str(tmp_path / "backup"), f"--endpoints={config.listen_client}", f"--timeout={PATIENCE_S:g}"]
+        done = await asyncio.to_thread(subprocess.run, [*released, *words], capture_output=True, check=False)
+    assert done.returncode == 0, done
+    assert open_backup(tmp_path / "backup").facts.keys == 1

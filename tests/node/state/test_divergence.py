@@ -314,7 +314,7 @@ async def test_heavy_writes_to_a_large_state_shorten_the_pauses_for_a_while(tmp_
 async def test_the_journal_is_trimmed_to_the_confirmed_slot_or_fully_after_a_long_silence():
     trimmed = []
 
-    async def save(head, pieces, check):
+    async def save(head, pieces, check, kind):
         return 1
 
     async def trim(slot):
