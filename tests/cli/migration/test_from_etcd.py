@@ -97,6 +97,13 @@ def test_wrong_options_are_explained(line, hint, ports, capsys, monkeypatch):
     assert hint in capsys.readouterr().err
 
 
+async def test_a_file_is_imported_beside_an_empty_option_for_etcd(shell, tmp_path):
+    """A script may pass the option from a variable that is not set."""
+    (file := tmp_path / "keys.jsonl").write_text('{"key": "a", "value": "1"}')
+    assert (await shell("import", str(file), "--etcd-user", "")).code == 0
+    assert shell.value(b"a") == b"1"
+
+
 def test_a_lookup_that_hangs_is_named_and_does_not_delay_the_exit(monkeypatch):
     released, ended = threading.Event(), threading.Event()
 
