@@ -183,10 +183,10 @@ def name_of_document(document: Any) -> str | None:
 
 def describe_directory(entry: Mapping[str, Any]) -> str | None:
     """Identify a directory in a file of etcddump, and say how to leave those out. Return None for any other entry."""
-    if entry.get("dir") is not True:
+    if entry.get("dir") is not True or "key" not in entry:
         return None
     return (
-        f"is the directory {shown(entry.get('key') or '/')} of etcd's v2 API, as etcddump writes it, and has no value."
+        f"is the directory {shown(entry['key'] or '/')} of etcd's v2 API, as etcddump writes it, and has no value."
         f" To import the keys without the directories, use {conversion(_ETCDDUMP_TO_LINES)}"
     )
 

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.cli.migration.import_formats import describe_nested_dump
+from paxoskv.cli.migration.import_parser import BadLine
 from tests.cli.conftest import feed
 from tests.cli.migration.parsing import pairs, read
 from tests.shells import pasted
@@ -94,6 +95,12 @@ def test_any_document_is_named_or_passed(document):
 async def test_a_directory_of_etcddump_is_named(imported, nodes, problem):
     outcome = await imported(json.dumps(nodes))
     assert (outcome.code, problem in outcome.err, "rdb" in outcome.err) == (2, True, False)
+
+
+@pytest.mark.parametrize("document", [{"dir": True, "port": 80}, [{"name": "src", "dir": True}]])
+def test_a_field_named_dir_alone_is_no_sign_of_etcddump(document):
+    with pytest.raises(BadLine, match='has neither "key" nor'):
+        read(json.dumps(document))
 
 
 @needs_jq
