@@ -259,11 +259,12 @@ async def run_node(number: NodeId, ports: Ports) -> None:
         async with aiosqlite.connect(f"tiny-node{number}.db", timeout=0) as db:
             node = await Node.recover(number, len(ports), Journal(db))
             async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(node.work())
                 tasks.create_task(node.tick())
                 for peer in ports.keys() - {number}:
                     tasks.create_task(node.stay_connected(peer, ports[peer]))
-                await asyncio.start_server(lambda *ends: tasks.create_task(node.serve(*ends)), sock=listener)
+                server = await asyncio.start_server(lambda *ends: tasks.create_task(node.serve(*ends)), sock=listener)
+                with closing(server):
+                    await node.work()
 
 
 async def ask(ports: Ports, *request: str | bytes) -> Any:
