@@ -10,7 +10,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
-import re
+import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -20,8 +20,7 @@ from paxoskv.internal.symbolic_links import open_or_create
 
 LOCK_SUFFIX = ".lock"
 
-_RANDOM_NAME = re.compile(r"(\.paxoskv-[0-9a-f]{16}\.new)(\.lock)?")
-"""It does not match the drafts of 0.13.0. Those have a process id and no lock, so their command may still run."""
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 _NO_LOCKS = frozenset({errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP})
 """The errors of a file system that has no flock."""
@@ -46,7 +45,7 @@ def reserved(draft: Path) -> Iterator[Path]:
 def reserved_beside(path: Path) -> Iterator[Path]:
     """Reserve a hidden, random name in the folder of `path`. Raises: OSError, which names `path`."""
     while True:
-        draft = path.parent / f".paxoskv-{os.urandom(8).hex()}.new"
+        draft = path.parent / f"{_prefix()}{os.urandom(8).hex()}.new"
         with ExitStack() as held:
             held.callback(_remove, draft)  # A signal can arrive when the lock's file exists but is not locked yet.
             try:
@@ -69,10 +68,24 @@ def remove_if_abandoned(draft: Path) -> None:
 
 def remove_abandoned_in(folder: Path) -> None:
     """Delete the abandoned drafts with random names, as far as the user may. Those that stay block nobody."""
+    prefix = _prefix()
     with suppress(OSError):
-        for name in {found[1] for file in os.listdir(folder) if (found := _RANDOM_NAME.fullmatch(file))}:
+        for name in {file.removesuffix(LOCK_SUFFIX) for file in os.listdir(folder) if file.startswith(prefix)}:
             with suppress(OSError):
                 remove_if_abandoned(folder / name)
+
+
+def _prefix() -> str:
+    """Return how the random names of this kernel begin, which all its containers share.
+
+    A free lock proves nothing about other drafts. Machines can share a folder without its locks, as with sshfs or
+    NFS's `nolock`, and the drafts of 0.13.0 have no lock.
+    """
+    try:
+        kernel = _BOOT_ID.read_bytes()
+    except OSError:  # Only Linux has it.
+        kernel = os.fsencode(os.uname().nodename)
+    return f".paxoskv-{zlib.crc32(kernel):08x}-"
 
 
 def _locked(draft: Path) -> int:

@@ -265,6 +265,16 @@ def test_the_draft_of_an_older_release_stays_because_its_command_may_still_run()
     assert sorted(os.listdir()) == [older, "file"]
 
 
+def test_the_draft_of_another_machine_stays_because_its_lock_may_be_invisible(monkeypatch, tmp_path: Path) -> None:
+    monkeypatch.setattr(fcntl, "flock", lambda *_: None)
+    monkeypatch.setattr("paxoskv.internal.draft_names._BOOT_ID", boot_id := tmp_path / "boot_id")
+    boot_id.write_text("one")
+    with replaced(Path("first")):
+        boot_id.write_text("another")
+        write("second")
+    assert sorted(os.listdir()) == ["first", "second"]
+
+
 def test_a_draft_gets_another_name_if_a_command_that_cleans_up_has_locked_the_first(monkeypatch) -> None:
     flock = fcntl.flock
 
