@@ -26,6 +26,7 @@ from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import Access
 from paxoskv.net import passwords
+from paxoskv.node.runtime import ports as node_ports
 from paxoskv.storage.lockfile import DirectoryLock
 from tests.backup.making import machine_of, sent, write
 from tests.cli.conftest import Call, Outcome
@@ -109,6 +110,40 @@ def test_the_diagnostic_commands_that_doctor_advises_keep_its_directory(
     remedy = "`paxoskv doctor`, `paxoskv top`, `paxoskv sysdump FILE`, `paxoskv doctor --endpoints HOST:PORT`"
     monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
     assert [words[-1] for words in advised(call("doctor", "--dir", name))] == [name, name, name, "HOST:PORT"]
+
+
+def test_doctor_names_the_default_directory_because_it_would_ask_the_endpoints_otherwise(
+    call: Call, ports: PortLease, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    born(Path(".paxoskv"), {}, base_port=ports.base(2))
+    monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "", "`paxoskv top`")])
+    assert advised(call("doctor", "--dir", ".paxoskv").out.decode()) == [["top", "--dir", ".paxoskv"]]
+
+
+@pytest.mark.parametrize("typed", ["doctor", "doctor -o json", "cluster status"])
+def test_advice_for_a_local_cluster_changes_no_other_cluster(
+    call: Call, name: str, ports: PortLease, monkeypatch: pytest.MonkeyPatch, typed: str
+) -> None:
+    layout = born(Path(name), {}, base_port=ports.base(2), tls=True)
+    remedy = "`paxoskv delete --prefix FOLDER/`, or see `paxoskv docs repairs`"
+    monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
+    monkeypatch.setattr(diagnosis, "rollback", lambda _: "run `paxoskv upgrade finish`")
+    outcome = call(*typed.split(), "--dir", name)
+    text = outcome.out.decode()
+    if "json" in typed:
+        text = " ".join([outcome.document["problems"][0]["remedy"], *outcome.document["notes"]])
+    ca, cert, key = (os.path.abspath(file or "") for file in (layout.access.ca, layout.access.cert, layout.access.key))
+    where = ["--endpoints", layout.endpoints[0], "--ca", ca, "--cert", cert, "--key", key]
+    remedies = [["delete", "--prefix", "FOLDER/", *where], ["docs", "repairs"]] if "doctor" in typed else []
+    assert advised(text) == [*remedies, ["upgrade", "finish", *where]]
+
+
+def test_advice_to_reserve_ports_keeps_those_that_are_reserved(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for constant, content in (("OUTGOING", "32768\t60999\n"), ("RESERVED", "8080,40001-40203\n")):
+        (tmp_path / constant).write_text(content)
+        monkeypatch.setattr(node_ports, constant, tmp_path / constant)
+    line = str(node_ports.warning_of([50001, 50003])).partition("reserve these: ")[2]
+    assert pasted(line) == [["sysctl", "net.ipv4.ip_local_reserved_ports=8080,40001-40203,50001-50003"]]
 
 
 def test_the_default_directory_is_not_named(call: Call) -> None:

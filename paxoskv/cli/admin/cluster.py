@@ -124,7 +124,7 @@ def status_command(directory: Path, as_json: bool) -> int:
     """Show every node and its process. The exit code is 3 unless there is a leader that can commit writes."""
     layout = files.read(directory)
     found = asyncio.run(cluster_status.ask(layout.endpoints, TIMEOUT_S, **layout.access.tls()))
-    return status.show(with_processes(layout, found), as_json)
+    return status.show(with_processes(layout, found), as_json, aim=layout.aim)
 
 
 @cluster_command.command("start", short_help="Start a stopped node.")
@@ -350,7 +350,7 @@ def _end_of_detached(layout: Layout, found: Survey, as_json: bool) -> int:
     pages = [row["http"] for row in found.rows if row.get("http")]
     if pages and not as_json:
         print_message(f"in a browser: {' '.join(pages)}")
-    return status.show(with_processes(layout, found), as_json)
+    return status.show(with_processes(layout, found), as_json, aim=layout.aim)
 
 
 def _report(as_json: bool, node: int, what: str, pid: int | None) -> int:

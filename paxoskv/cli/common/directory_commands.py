@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Mapping
 
 from paxoskv.client_config.choices import DEFAULT_DIRECTORY
 from paxoskv.internal.command_lines import Word, command_line
@@ -13,6 +14,7 @@ CERTS_DIRECTORY = "certs"
 
 _Directory = str | os.PathLike[str]
 _DIAGNOSTIC = re.compile(r"(?<=`)paxoskv (doctor|top|sysdump FILE)(?=`)")
+_OF_CLIENT = re.compile(r"(?<=`)paxoskv (delete|jobs|limit|ls|member|status|upgrade)\b[^`]*(?=`)")
 
 
 def cluster_line(directory: _Directory, verb: str, *operands: Word, **options: Word) -> str:
@@ -25,10 +27,13 @@ def certs_line(directory: _Directory, verb: str, *operands: Word, **options: Wor
     return command_line(("paxoskv", "certs", verb), *operands, **options, dir=_unless(CERTS_DIRECTORY, directory))
 
 
-def with_directory(remedy: str, directory: _Directory) -> str:
-    """Add --dir to the commands in a remedy that take it in place of --endpoints. A diagnosis does not know of it."""
-    kept = _unless(DEFAULT_DIRECTORY, directory)
-    return _DIAGNOSTIC.sub(lambda found: command_line(tuple(found[0].split()), dir=kept), remedy)
+def for_cluster(advice: str, directory: _Directory, client_options: Mapping[str, str]) -> str:
+    """Point the commands in a diagnosis at the local cluster in `directory`, of which the diagnosis does not know.
+
+    client_options: they lead a command that has no --dir to this cluster.
+    """
+    advice = _DIAGNOSTIC.sub(lambda found: f"{found[0]} {command_line((), dir=directory)}", advice)
+    return _OF_CLIENT.sub(lambda found: f"{found[0]} {command_line((), **client_options)}", advice)
 
 
 def _unless(default: str, directory: _Directory) -> _Directory | None:

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import click
 
-from paxoskv.cli.common.directory_commands import with_directory
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import escape, print_document
@@ -54,14 +53,14 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
         found = [one._replace(remedy=f"{largest} {one.remedy}") if one.what == use else one for one in found]
     backups, jobs = asyncio.run(_check_jobs(target, client.timeout_s)) if survey.serves else ([], [])
     found += backups
-    if directory is not None:
-        found = [one._replace(remedy=with_directory(one.remedy, directory)) for one in found]
+    aim = target.layout.aim if target.layout and directory else str
     if client.as_json:
-        problems = [problem._asdict() for problem in found]
-        verdict, notes = diagnosis.verdict(survey, found, _has_bad_jobs(jobs)), _notes(survey, found)
-        print_document({"verdict": verdict, "problems": problems, "notes": notes + jobs, **survey.document()})
+        problems = [one._replace(remedy=aim(one.remedy))._asdict() for one in found]
+        verdict = diagnosis.verdict(survey, found, _has_bad_jobs(jobs))
+        notes = [*map(aim, _notes(survey, found) + jobs)]
+        print_document({"verdict": verdict, "problems": problems, "notes": notes, **survey.document()})
     else:
-        click.echo(text_of(survey, found, jobs))
+        click.echo(aim(text_of(survey, found, jobs)))
     if not survey.serves:
         suggest_start(client, survey, directory)
         return UNAVAILABLE

@@ -6,7 +6,7 @@ import re
 import shutil
 import sys
 import textwrap
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 import click
@@ -39,15 +39,15 @@ def status_command(client: ClientOptions, wide: bool) -> int:
     return code
 
 
-def show(survey: Survey, as_json: bool, is_wide: bool = False) -> int:
-    """Print a survey, and return the exit code."""
+def show(survey: Survey, as_json: bool, is_wide: bool = False, aim: Callable[[str], str] = str) -> int:
+    """Print a survey, and return the exit code. aim: points the commands in a sentence at the cluster."""
     if as_json:
         print_document(survey.document())
     else:
         width = shutil.get_terminal_size().columns if sys.stdout.isatty() and not is_wide else sys.maxsize
         click.echo(text_of(survey, width))
         for line in _summary(survey):
-            click.echo(_wrapped(line, width))
+            click.echo(_wrapped(aim(line), width))
     return DONE if survey.serves else UNAVAILABLE
 
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from paxoskv.cli.common.directory_commands import cluster_line
+from paxoskv.cli.common.directory_commands import cluster_line, for_cluster
 from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.security.certs import DAYS_MAX, load_authority
 from paxoskv.client_config import choices
@@ -78,6 +78,17 @@ class Layout:
     def access(self) -> Access:
         """The client certificates, if the cluster uses TLS."""
         return self.choices.access(self.directory)
+
+    @property
+    def client_options(self) -> dict[str, str]:
+        """The options with which a command reaches this cluster from any directory, by name."""
+        tls = {"ca": self.access.ca, "cert": self.access.cert, "key": self.access.key}
+        paths = {name: os.path.abspath(file) for name, file in tls.items() if file is not None}
+        return {"endpoints": ",".join(self.endpoints), **paths}
+
+    def aim(self, advice: str) -> str:
+        """Return a diagnosis whose commands act on this cluster, and not on the default one."""
+        return for_cluster(advice, self.directory, self.client_options)
 
     def flags(self, node: int) -> dict[str, str]:
         """Return the settings that are passed as flags, by key. They are paths, and the cluster may be moved."""

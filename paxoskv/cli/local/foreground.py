@@ -168,14 +168,10 @@ def _first_steps(layout: Layout) -> str:
     """Return a put and a get that work in any directory, and without paxoskv in the PATH."""
     is_script = os.path.basename(sys.argv[0]) == "paxoskv"
     program = (os.path.abspath(sys.argv[0]),) if is_script else module_command("paxoskv")
-    options = {"endpoints": ",".join(layout.endpoints)}
-    for name, file in (("ca", layout.access.ca), ("cert", layout.access.cert), ("key", layout.access.key)):
-        if file is not None:
-            options[name] = os.path.abspath(file)
     return (
         "the cluster is ready, and Ctrl-C stops it. Try these commands in another terminal:\n"
-        f"  {command_line(program, 'put', 'greeting', 'hello', **options)}\n"
-        f"  {command_line(program, 'get', 'greeting', **options)}"
+        f"  {command_line(program, 'put', 'greeting', 'hello', **layout.client_options)}\n"
+        f"  {command_line(program, 'get', 'greeting', **layout.client_options)}"
     )
 
 

@@ -82,11 +82,13 @@ def warning_of(ports: Collection[int]) -> str | None:
     """
     with suppress(OSError, ValueError):
         first, last = map(int, OUTGOING.read_text().split())
-        ranges = [part.partition("-") for part in RESERVED.read_text().strip().split(",") if part]
+        parts = RESERVED.read_text().replace(",", " ").split()
+        ranges = [part.partition("-") for part in parts]
         reserved = [range(int(low), int(high or low) + 1) for low, _, high in ranges]
         shared = [port for port in ports if first <= port <= last and not any(port in held for held in reserved)]
         if shared:
-            reserve = command_line("sysctl", f"net.ipv4.ip_local_reserved_ports={min(shared)}-{max(shared)}")
+            wanted = ",".join([*parts, f"{min(shared)}-{max(shared)}"])  # sysctl replaces the whole list
+            reserve = command_line("sysctl", f"net.ipv4.ip_local_reserved_ports={wanted}")
             return (
                 f"port {min(shared)} is one that the system gives to outgoing connections ({first} to {last}), "
                 f"so a node may find it taken when it starts again. Choose lower ports, or reserve these: {reserve}"
