@@ -13,7 +13,7 @@ from types import NoneType
 from typing import Any
 
 from paxoskv.client.admin.members import Member
-from paxoskv.client.admin.upgrade import lacks
+from paxoskv.client.admin.upgrade import lacks, release_rank
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.tls import to_context
 from paxoskv.client.transport.connection import CONNECTION_REFUSED
@@ -22,7 +22,6 @@ from paxoskv.client.transport.probe import Destination
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.dialling import SLOW_LOOKUP
-from paxoskv.version import major_and_minor
 
 ASK_TIMEOUT_S_MAX = 1.0
 """A node that takes this much longer than another to return its status is not healthy."""
@@ -158,9 +157,7 @@ class Survey:
     def newest(self) -> list[Mapping[str, Any]]:
         """The rows of the newest release that reports on a rollback. An earlier release reports on another one."""
         reporting = [row for row in self.rows if type(row.get("can_downgrade")) is bool]
-        reporting = [row for row in reporting if "missing_features" in row] or reporting  # new in 0.4.0
-        releases = [major_and_minor(str(row.get("previous_release"))) for row in reporting]  # new in 0.5.0
-        return [row for row, release in zip(reporting, releases, strict=True) if release == max(releases)]
+        return [row for row in reporting if release_rank(row) == max(map(release_rank, reporting))]
 
     def lacks(self, feature: str) -> bool:
         """Whether a feature is off until the upgrade is finished."""

@@ -13,6 +13,7 @@ from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import BadRequest, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.kv.replies import Number
 from paxoskv.net import protocol
+from paxoskv.version import major_and_minor
 
 if TYPE_CHECKING:
     from paxoskv.client.store import Store
@@ -25,6 +26,11 @@ def lacks(status: Mapping[str, Any], feature: str) -> bool:
     """Whether a node's status says that a feature of 0.3.0 is off until the upgrade is finished."""
     missing = status.get("missing_features")
     return feature in missing if isinstance(missing, (list, tuple)) else status.get("can_downgrade") is not False
+
+
+def release_rank(status: Mapping[str, Any]) -> tuple[bool, tuple[int, ...]]:
+    """Return a key that sorts nodes by their release. It uses a field that is new in 0.4.0, and one new in 0.5.0."""
+    return "missing_features" in status, major_and_minor(str(status.get("previous_release")))
 
 
 async def finish(kv: Store, timeout_s: float, *, is_rehearsal: bool = False) -> bool:
@@ -47,18 +53,21 @@ async def finish(kv: Store, timeout_s: float, *, is_rehearsal: bool = False) -> 
 
 
 async def _check_release(kv: Store) -> None:
-    """Refuse if only some members are upgraded. A node of 0.3.0 would answer for the upgrade to 0.3.0."""
+    """Refuse if only some members are upgraded. An older leader would answer for the upgrade to its own release."""
     known = [member for member in (await members.known(kv)).members if member.endpoint and member.part != "removed"]
-    are_upgraded = await asyncio.gather(*(_is_upgraded(kv, member.endpoint) for member in known))
-    if True in are_upgraded and False in are_upgraded:
-        raise Unavailable(f"node {known[are_upgraded.index(False)].node} runs an older version: upgrade it first")
+    found = await asyncio.gather(*(_status(kv, member.endpoint) for member in known))
+    statuses = {member.node: status for member, status in zip(known, found, strict=True) if status is not None}
+    unfinished = [release_rank(status) for status in statuses.values() if status.get("missing_features")]
+    for node, status in statuses.items():
+        if unfinished and release_rank(status) < max(unfinished):
+            raise Unavailable(f"node {node} runs an older version: upgrade it first")
 
 
-async def _is_upgraded(kv: Store, endpoint: str) -> bool | None:
+async def _status(kv: Store, endpoint: str) -> Mapping[str, Any] | None:
     """Return None for a node that does not answer. A leader of this release knows what it has announced."""
     try:
         async with asyncio.timeout(_STATUS_S):
-            return "missing_features" in await kv.status(endpoint)
+            return await kv.status(endpoint)
     except (TimeoutError, PaxoskvError):
         return None
 
