@@ -95,7 +95,7 @@ async def examine(
 
     configuration: returns a node's configuration, if it is known. It gives the limits under which the state was made.
     votes: the number of the last slots whose votes are wanted.
-    Raises: OSError, if the directory cannot be read at all, or there is no room for a copy of the journal.
+    Raises: UnknownFormat; OSError, if the directory cannot be read, or there is no room for a copy of the journal.
     """
     files = _sizes(directory)
     found = DirectoryContents(directory, holder(directory), files)
@@ -119,7 +119,7 @@ async def examine(
                 )
     try:
         found.identity = identity_of(directory / JOURNAL_NAME)
-    except StorageError as error:
+    except JournalCorrupt as error:
         found.problems.append(str(error))
         return found
     known = configuration(found.identity.node)

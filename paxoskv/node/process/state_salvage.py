@@ -29,7 +29,7 @@ from paxoskv.node.state.checkpoint_loading import read
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot
 from paxoskv.storage.checkpoints import NEWEST, OLDER, CheckpointDamaged, Checkpoints
 from paxoskv.storage.data_directory import reason_of_quarantine
-from paxoskv.storage.errors import StorageError
+from paxoskv.storage.errors import StorageError, UnknownFormat
 from paxoskv.storage.identity import Identity
 from paxoskv.storage.lockfile import holder
 from paxoskv.storage.salvage import SalvagedJournal
@@ -66,7 +66,7 @@ async def rescue(directory: Path, configuration: Callable[[int], NodeConfig | No
     """Return the best state that can be built from `directory`, without changing any file in it.
 
     configuration: as for `offline_inspection.examine`.
-    Raises: NothingLeft; OSError, if there is no room for a copy of the journal.
+    Raises: NothingLeft; UnknownFormat; OSError, if there is no room for a copy of the journal.
     """
     pid = holder(directory)
     if pid is not None:
@@ -105,6 +105,8 @@ def _identify(
     try:
         identity = identity_of(copy / JOURNAL_NAME)
         return identity, configuration(identity.node) or assumed(identity, directory)
+    except UnknownFormat as error:  # What a later release has written would pass for damage, and be left out.
+        raise UnknownFormat(str(error).replace(str(copy), str(directory))) from None
     except StorageError as error:
         flaws.append(str(error).replace(str(copy), str(directory)).partition(". ")[0])
     config = configuration(1)

@@ -10,6 +10,7 @@ import sqlite3
 import sys
 from collections.abc import Callable
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -24,6 +25,7 @@ from paxoskv.paxos.ballot import Ballot
 from paxoskv.paxos.effects import SavePromise
 from paxoskv.storage import bad_sectors
 from paxoskv.storage.checkpoints import NEWEST, OLDER
+from paxoskv.storage.identity import FORMATS, encode_identity
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from tests.backup.making import machine_of, sent, write
@@ -92,6 +94,19 @@ def test_inspect_describes_the_data_directory_of_an_earlier_release(call: Call) 
     assert found.code == 0, found
     assert "revision 99 at slot 113: 56 keys, 1 lease, 1 session" in found.out.decode()
     assert "sound: the node can start" in found.out.decode()
+
+
+def test_the_directory_of_a_later_release_is_refused_and_not_called_damaged(
+    call: Call, restored: Path, tmp_path: Path
+) -> None:
+    """`recover` would otherwise skip all that it cannot read, and write a backup without it."""
+    later = replace(identity_of(restored / JOURNAL_NAME), format=FORMATS[-1] + 1)
+    with closing(sqlite3.connect(restored / JOURNAL_NAME)) as connection, connection:
+        connection.execute("UPDATE meta SET payload = ?, checksum = ? WHERE name = 'identity'", encode_identity(later))
+    for found in (call("inspect", str(restored)), call("recover", str(restored), str(tmp_path / "recovered"))):
+        assert (found.code, found.out) == (5, b"")
+        assert f"{restored / JOURNAL_NAME} has format {later.format}, made by paxoskv" in found.err
+    assert not (tmp_path / "recovered").exists()
 
 
 def test_a_restored_directory_has_its_checkpoint(call: Call, restored: Path) -> None:
