@@ -16,6 +16,8 @@ def read_small(path: str | os.PathLike[str]) -> bytes:
         while chunk := file.read(_CHUNK_BYTES):
             content += chunk
             check_size(path, len(content))
+            if len(chunk) < _CHUNK_BYTES:  # This is the end. A terminal would wait for a second Ctrl-D.
+                break
     return bytes(content)
 
 
