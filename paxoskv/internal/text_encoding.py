@@ -14,6 +14,7 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import IO, Any, Protocol
 
 UTF_8 = ("utf-8", "utf-8-sig")
@@ -75,24 +76,28 @@ def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
 
 
 class _Bounded:
-    """A file whose reads are limited to LINE_BYTES_MAX."""
+    """A file of any size, whose lines are limited to LINE_BYTES_MAX."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
-        self._line = 0
+        self._last, self._number = b"", 0
 
     def readline(self) -> bytes:
-        self._line += 1
-        return self._checked(self._file.readline(LINE_BYTES_MAX + 1))
+        self._last, self._number = self._file.readline(LINE_BYTES_MAX + 1), self._number + 1
+        if len(self._last) > LINE_BYTES_MAX:
+            problem = f"more than {LINE_BYTES_MAX >> 20} MiB would have to be read at once"
+            remedy = "check that this is the right file, and that it has lines in UTF-8"
+            raise NotText(f"{problem}: {remedy}", self._number)
+        return self._last
 
     def read(self) -> bytes:
-        return self._checked(self._file.read(LINE_BYTES_MAX + 1))
-
-    def _checked(self, data: bytes) -> bytes:
-        if len(data) > LINE_BYTES_MAX:
-            problem = f"more than {LINE_BYTES_MAX >> 20} MiB would have to be read at once"
-            raise NotText(f"{problem}: check that this is the right file, and that it has lines in UTF-8", self._line)
-        return data
+        """Return what follows the first line, but stop where a binary file that began like UTF-16 proves invalid."""
+        decode, rest = codecs.getincrementaldecoder(json.detect_encoding(self._last))().decode, io.BytesIO()
+        with suppress(UnicodeError):  # `to_utf8` reports it
+            while self._last:
+                decode(self._last)
+                rest.write(self.readline())
+        return rest.getvalue()
 
 
 def check_quotes(word: str) -> None:

@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 import paxoskv
-from paxoskv.internal.text_encoding import NotText, to_utf8, utf8_lines
+from paxoskv.internal import text_encoding
+from paxoskv.internal.text_encoding import NotText, bounded_lines, to_utf8, utf8_lines
 
 TEXT = "put gruß „hallo“\nput b 2\n\nget a"
 MARKED = ["utf-8-sig", "utf-16", "utf-32"]
@@ -100,3 +101,19 @@ def test_the_end_of_a_terminal_is_asked_for_once(typed: bytes) -> None:
             raise AssertionError("it would wait for more")
 
     assert b"".join(utf8_lines(Terminal(typed))) == typed
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_the_bound_is_for_a_line_and_not_for_the_file(monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
+    monkeypatch.setattr(text_encoding, "LINE_BYTES_MAX", 100)
+    line = "put \u010a \U0001f40a\r\n"  # In UTF-16, both characters contain the byte of a line break.
+    assert list(bounded_lines(io.BytesIO((line * 50).encode(encoding)))) == [line.encode()] * 50
+    with pytest.raises(NotText, match="read at once"):
+        list(bounded_lines(io.BytesIO((line + "x" * 101).encode(encoding))))
+
+
+def test_a_binary_file_that_begins_like_utf_16_is_not_read_to_its_end() -> None:
+    file = io.BytesIO(b"\0a\0\n" + b"\xdc\0\0\n" * 1000)
+    with pytest.raises(NotText, match="line 2: the file starts as UTF-16"):
+        list(bounded_lines(file))
+    assert file.tell() < 100
