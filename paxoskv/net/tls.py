@@ -163,8 +163,8 @@ def _check_readable(files: Files) -> None:
     """Raises: BadCertificates, with the name of the file, which the ssl module's errors omit."""
     for file in filter(None, files):
         try:
-            os.close(os.open(file, os.O_RDONLY))
-            check_size(file, os.stat(file).st_size)  # OpenSSL would search a file of any size.
+            with open(file, "rb") as opened:  # Unlike `os.open`, it refuses a directory.
+                check_size(file, os.fstat(opened.fileno()).st_size)  # OpenSSL would search a file of any size.
         except OSError as error:
             raise _unreadable(file, error) from None
 

@@ -90,6 +90,12 @@ def test_an_intact_file_of_the_wrong_kind_is_named_in_every_place(files: Files, 
     assert f"{other} has {kind} in line 1, not a public key" in str(caught.value)
 
 
+@pytest.mark.parametrize("which", Files._fields)
+def test_a_directory_in_place_of_a_file_is_named(files: Files, which: str) -> None:
+    folder = files.ca.parent
+    assert refusal(files._replace(**{which: folder})).startswith(f"cannot read {folder}: Is a directory")
+
+
 def test_a_list_of_revoked_keys_names_a_key_of_another_form(files: Files) -> None:
     with pytest.raises(BadCertificates, match="has a private key in line 1"):
         read_list(files.key)
