@@ -116,16 +116,19 @@ def _commands(command: click.Command, words: list[str]) -> Iterator[tuple[list[s
             yield from _commands(below, [*words, name])
 
 
+_COMMANDS = [one for one in _commands(root, []) if one[0] != ["node"]]
+"""Listing them imports them all. Within a batch, that would count as memory that the inputs have used up."""
+
+
 class Cases:
     """Draws cases. endpoint: of a running node. spare: two ports on which a fuzzed node may listen."""
 
     def __init__(self, rng: Random, endpoint: str, spare: list[int]) -> None:
         self._rng, self._endpoint = rng, endpoint
         self._client, self._peer = (f"{LOOPBACK}:{port}" for port in spare)
-        self._commands = [one for one in _commands(root, []) if one[0] != ["node"]]
         self._parameters = [
             (words, command, parameter)
-            for words, command in self._commands
+            for words, command in _COMMANDS
             for parameter in command.params
             if parameter.name not in _CLIENT_OPTIONS and not getattr(parameter, "is_flag", False)
         ]
@@ -143,7 +146,7 @@ class Cases:
 
     def _surroundings(self) -> Case:
         """Return a case whose bad part is one that all commands share."""
-        words, command = self._rng.choice(self._commands)
+        words, command = self._rng.choice(_COMMANDS)
         shared = [parameter for parameter in command.params if parameter.name in _CLIENT_OPTIONS]
         case = self._with(words, command, self._rng.choice(shared) if shared and self._rng.random() < 0.4 else None)
         if self._rng.random() < 0.5:
@@ -232,7 +235,8 @@ class Cases:
 def confined() -> Iterator[tuple[str, list[int], Callable[[Case], Ending]]]:
     """Start a node. Yield its endpoint, two spare ports, and a function that runs a case against it."""
     with ExitStack() as stack:
-        endpoint = stack.enter_context(testing.node(settings={"listen_http": "none", "heartbeat_s": 0.05})).endpoints
+        # The node has its own process, because the 32 MiB of a password's hash would count as the fuzzer's growth.
+        endpoint = stack.enter_context(testing.cluster(1)).endpoints
         stack.callback((ports := Ports()).release)
         command = [sys.executable, "-m", "scripts.fuzz.confinement", endpoint]
         runner = stack.enter_context(
