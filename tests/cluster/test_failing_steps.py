@@ -155,7 +155,7 @@ def test_a_broken_file_of_settings_deletes_none(terminal: Terminal, text: str) -
 
 def test_an_import_from_an_etcd_that_is_down_deletes_nothing(terminal: Terminal, ports: PortLease) -> None:
     terminal.start()
-    command = re.sub(r"10\.\S+\n", f"127.0.0.1:{ports.take(1)[0]}", shown("docs/migrating.md", "--from-etcd"))
+    command = re.sub(r"10\.\S+\n", f"127.0.0.1:{ports.take(1)[0]}", shown("docs/migrating.md", ":2379,"))
     assert terminal.paste(f"{command} --overwrite --delete --timeout 2").returncode == 3
     assert terminal.written() == "later"
 

@@ -46,8 +46,10 @@ def test_a_server_that_embeds_python_starts_that_of_its_virtual_environment(tmp_
 def started_unsafely(path: Path) -> list[str]:
     """Return where a module of ours starts this interpreter so that it looks into the current folder."""
     found = []
-    for node in ast.walk(ast.parse(path.read_bytes())):
-        if not isinstance(node, ast.List | ast.Tuple | ast.Call):
+    nodes = list(ast.walk(ast.parse(path.read_bytes())))
+    advised = [one.args[0] for one in nodes if isinstance(one, ast.Call) and ast.unparse(one.func) == "command_line"]
+    for node in nodes:
+        if not isinstance(node, ast.List | ast.Tuple | ast.Call) or node in advised:  # Advice starts nothing.
             continue
         parts = node.args if isinstance(node, ast.Call) else node.elts
         for place, part in enumerate(parts):
