@@ -12,7 +12,7 @@ from paxoskv.client.transport.connection import LOGIN_TIMEOUT_S
 from paxoskv.errors import DiskFull, LoginFailed, PaxoskvError, Unavailable
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from tests.client.fake import FakeConnection, FakeNode, Request, hold, raw, refuse
+from tests.client.fake import FakeConnection, FakeNode, Request, fake_cluster, hold, raw, refuse
 from tests.support import eventually
 
 pytestmark = pytest.mark.core
@@ -335,10 +335,11 @@ async def test_no_other_node_is_dialled_while_one_checks_the_password(trio: list
         assert [node.accepted for node in trio] == [1, 0, 0]
 
 
-async def test_a_load_balancer_is_dialled_again_when_it_has_led_to_a_silent_node(trio: list[FakeNode]) -> None:
-    cut_off, silent, serving = trio
+@pytest.mark.parametrize("places", [(0, 1, 0, 0, 0, 2), (0, 1, 0, 1, 0, 1, 2)], ids=["once", "in turns"])
+async def test_a_load_balancer_is_dialled_again_when_it_has_led_to_a_silent_node(trio, places) -> None:
+    cut_off, silent, _ = trio
     cut_off.always["get"], silent.greeting = UNAVAILABLE, b""
-    balancer, turns = FakeNode(), iter([cut_off, silent, *[cut_off] * 3, serving])
+    balancer, turns = FakeNode(), (trio[place] for place in places)
     for node in trio:
         node.leader = 0
     loop = asyncio.get_running_loop()
@@ -347,3 +348,18 @@ async def test_a_load_balancer_is_dialled_again_when_it_has_led_to_a_silent_node
             began_s = loop.time()
             await kv.get("k")
             assert loop.time() - began_s > 1.5, "the present node is not dialled without a pause"
+
+
+@pytest.mark.parametrize("welcome_s", [1.7, 4.5])
+@pytest.mark.parametrize("login", [{}, {"user": "ann", "password": "secret"}], ids=["anonymous", "password"])
+async def test_moves_between_two_nodes_that_are_cut_off_do_not_hide_distant_ones(welcome_s: float, login) -> None:
+    async with fake_cluster(5) as nodes:
+        for node in nodes:
+            node.always["login"] = raw(protocol.OK, "token")
+        async with connect(nodes, **login) as kv:
+            for near in nodes[:2]:
+                near.always["get"] = UNAVAILABLE
+            for far in nodes[2:]:
+                far.on_hello = after(welcome_s, far.on_hello)
+            await asyncio.wait_for(kv.get("k"), welcome_s + 0.5)
+            await eventually(lambda: sum(len(node.connections) for node in nodes) == 1)
