@@ -46,6 +46,11 @@ class Handover:
         self._until_s = math.inf
         self._term: _Term | None = None
 
+    @property
+    def delays_closing(self) -> bool:
+        """Whether a closing has asked for its term, and has not released it yet."""
+        return self.is_asked and self._term is not None and not self._term.keeper.is_closed
+
     @contextmanager
     def term(self, keeper: LeaseKeepalive, lease: KeptLease) -> Iterator[None]:
         """Wrap a leader's work and its `stop`. Raises: LeaseLost instead of beginning, if the client is closing."""

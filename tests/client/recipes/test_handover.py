@@ -206,3 +206,13 @@ async def test_the_blocking_client_waits_too(node: FakeNode, other, closing: str
     await asyncio.gather(leading, succeeding)
     await asyncio.to_thread(open_kv.close)
     assert leader.calls == calls
+
+
+async def test_no_term_begins_while_closing_waits_for_another(kv) -> None:
+    first, late = Leader(2), Leader(2)
+    leading = await first.lead(kv, stop_timeout_s=10)
+    closing = asyncio.create_task(kv.close())
+    await asyncio.sleep(1)
+    await Election(kv, "late").lead(late.start, late.stop, stop_timeout_s=10)
+    await asyncio.gather(leading, closing)
+    assert (first.calls, late.calls) == (["start", "stop"], [])
