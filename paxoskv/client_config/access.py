@@ -26,6 +26,10 @@ class BadEnvironment(BadRequest):
     """The options, variables or files that name a cluster and its credentials cannot be used."""
 
 
+class _DirectoryGiven(BadRequest, IsADirectoryError):
+    """A directory stands in place of a PEM file. Programs written for 0.13.0 catch the second class."""
+
+
 class UnshownName(str):
     """A user's name that no error may show. In a mistyped URL, it may be a part of the password."""
 
@@ -180,7 +184,8 @@ def tls_context(
     try:
         return LiveClient(ReloadingContext(files))
     except BadCertificates as error:
-        raise BadRequest(str(error)) from None
+        kind = _DirectoryGiven if any(map(os.path.isdir, filter(None, files))) else BadRequest
+        raise kind(str(error)) from None
 
 
 _context = cache(tls_context)

@@ -96,6 +96,12 @@ def test_a_directory_in_place_of_a_file_is_named(files: Files, which: str) -> No
     assert refusal(files._replace(**{which: folder})).startswith(f"cannot read {folder}: Is a directory")
 
 
+@pytest.mark.parametrize("caught", [BadRequest, IsADirectoryError])
+def test_a_program_can_catch_a_directory_by_either_class(tmp_path, caught: type[Exception]) -> None:
+    with pytest.raises(caught, match="Is a directory"):
+        tls_context(tmp_path)
+
+
 def test_a_list_of_revoked_keys_names_a_key_of_another_form(files: Files) -> None:
     with pytest.raises(BadCertificates, match="has a private key in line 1"):
         read_list(files.key)
