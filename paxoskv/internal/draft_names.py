@@ -22,9 +22,6 @@ LOCK_SUFFIX = ".lock"
 
 _BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
-_NO_LOCKS = frozenset({errno.ENOLCK, errno.ENOSYS, errno.ENOTSUP, errno.EOPNOTSUPP})
-"""The errors of a file system that has no flock."""
-
 
 @contextmanager
 def reserved(draft: Path) -> Iterator[Path]:
@@ -43,9 +40,9 @@ def reserved(draft: Path) -> Iterator[Path]:
 
 @contextmanager
 def reserved_beside(path: Path) -> Iterator[Path]:
-    """Reserve a hidden, random name in the folder of `path`. Raises: OSError, which names `path`."""
+    """Reserve a hidden, random name beside `path`. Raises: OSError, which names `path` or its folder."""
     while True:
-        draft = path.parent / f"{_prefix()}{os.urandom(8).hex()}.new"
+        draft = path.parent / f"{_prefix(path.parent)}{os.urandom(8).hex()}.new"
         with ExitStack() as held:
             held.callback(_remove, draft)  # A signal can arrive when the lock's file exists but is not locked yet.
             try:
@@ -53,7 +50,8 @@ def reserved_beside(path: Path) -> Iterator[Path]:
             except FileExistsError:  # Another process has taken the lock's file for abandoned in that same moment.
                 continue
             except OSError as error:
-                if error.errno not in _NO_LOCKS:  # Without locks, no process can take the draft for abandoned.
+                # An error of flock names no file. Without locks, no process can take the draft for abandoned.
+                if error.filename is not None:
                     raise OSError(error.errno, error.strerror, str(path)) from None
             yield draft
             return
@@ -68,24 +66,24 @@ def remove_if_abandoned(draft: Path) -> None:
 
 def remove_abandoned_in(folder: Path) -> None:
     """Delete the abandoned drafts with random names, as far as the user may. Those that stay block nobody."""
-    prefix = _prefix()
     with suppress(OSError):
+        prefix = _prefix(folder)
         for name in {file.removesuffix(LOCK_SUFFIX) for file in os.listdir(folder) if file.startswith(prefix)}:
             with suppress(OSError):
                 remove_if_abandoned(folder / name)
 
 
-def _prefix() -> str:
-    """Return how the random names of this kernel begin, which all its containers share.
+def _prefix(folder: Path) -> str:
+    """Return how the random names of this kernel and device begin, which containers with one volume share.
 
-    A free lock proves nothing about other drafts. Machines can share a folder without its locks, as with sshfs or
-    NFS's `nolock`, and the drafts of 0.13.0 have no lock.
+    A free lock proves nothing about other drafts. Two machines or mounts can share a folder without its locks, as with
+    sshfs or NFS's `nolock`, and the drafts of 0.13.0 have no lock. Raises: OSError.
     """
     try:
         kernel = _BOOT_ID.read_bytes()
     except OSError:  # Only Linux has it.
         kernel = os.fsencode(os.uname().nodename)
-    return f".paxoskv-{zlib.crc32(kernel):08x}-"
+    return f".paxoskv-{zlib.crc32(kernel):08x}-{folder.stat().st_dev:x}-"
 
 
 def _locked(draft: Path) -> int:

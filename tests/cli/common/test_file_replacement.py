@@ -6,6 +6,7 @@ import errno
 import fcntl
 import os
 import re
+import shutil
 import stat
 from collections.abc import Iterator
 from functools import partial
@@ -206,6 +207,12 @@ def test_a_dump_does_not_replace_a_pipe(run: Call) -> None:
     assert Path("pipe").is_fifo()
 
 
+def test_a_dump_replaces_a_link_to_a_folder_but_no_folder(run: Call, target: Path) -> None:
+    os.symlink(target.parent, "link")
+    assert (run(*SYSDUMP, "link").code, run(*SYSDUMP, str(target.parent)).code) == (0, 2)
+    assert (Path("link").is_file(), target.read_bytes()) == (True, b"old")
+
+
 def test_a_dump_leaves_a_users_file_that_is_named_like_a_draft(run: Call) -> None:
     Path("dump.new").touch()
     assert run(*SYSDUMP, "dump").code == 0
@@ -275,6 +282,15 @@ def test_the_draft_of_another_machine_stays_because_its_lock_may_be_invisible(mo
     assert sorted(os.listdir()) == ["first", "second"]
 
 
+@pytest.mark.root
+def test_the_draft_of_another_mount_stays_because_its_lock_may_be_invisible(folder: Path, target: Path) -> None:
+    """A copy on another device stands in for a second mount: it has the same names, but not their locks."""
+    with mounted(mount := target.parent, 1 << 20), replaced(Path("first")):
+        shutil.copytree(folder, mount, dirs_exist_ok=True)
+        write(str(mount / "second"))
+        assert set(os.listdir(mount)) == {*os.listdir(), "second"}
+
+
 def test_a_draft_gets_another_name_if_a_command_that_cleans_up_has_locked_the_first(monkeypatch) -> None:
     flock = fcntl.flock
 
@@ -287,9 +303,10 @@ def test_a_draft_gets_another_name_if_a_command_that_cleans_up_has_locked_the_fi
     assert os.listdir() == ["file"]
 
 
-def test_a_file_system_without_locks_is_written_and_no_draft_is_taken_for_abandoned(monkeypatch) -> None:
+@pytest.mark.parametrize("code", [errno.ENOLCK, errno.EINVAL, errno.EACCES], ids=errno.errorcode.get)
+def test_a_file_system_without_locks_is_written_and_no_draft_is_taken_for_abandoned(monkeypatch, code: int) -> None:
     def refuse(*_: int) -> None:
-        raise OSError(errno.ENOLCK, os.strerror(errno.ENOLCK))
+        raise OSError(code, os.strerror(code))
 
     monkeypatch.setattr(fcntl, "flock", refuse)
     with replaced(Path("first")):
