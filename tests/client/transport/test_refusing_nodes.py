@@ -363,3 +363,26 @@ async def test_moves_between_two_nodes_that_are_cut_off_do_not_hide_distant_ones
                 far.on_hello = after(welcome_s, far.on_hello)
             await asyncio.wait_for(kv.get("k"), welcome_s + 0.5)
             await eventually(lambda: sum(len(node.connections) for node in nodes) == 1)
+
+
+async def test_a_dead_attempt_from_before_a_move_does_not_hide_a_node_that_is_back(trio: list[FakeNode]) -> None:
+    first, second, silent = trio
+    async with connect(trio) as kv:
+        first.always["get"] = second.always["get"] = UNAVAILABLE
+        silent.greeting = b""
+        get = asyncio.create_task(kv.get("k"))
+        await asyncio.sleep(5)
+        assert len(silent.connections) <= 2, "attempts do not pile up"
+        silent.greeting = None
+        await asyncio.wait_for(get, 1)
+
+
+async def test_two_refusing_nodes_do_not_hide_the_distant_leader_that_they_name(trio: list[FakeNode]) -> None:
+    *refusing, leader = trio
+    async with connect(trio) as kv:
+        leader.on_hello = after(2, leader.on_hello)
+        for node in refusing:
+            node.always["get"] = UNAVAILABLE
+        for node in trio:
+            node.point_to(leader)
+        assert (await kv.with_timeout(3).get("k")).entry is None
