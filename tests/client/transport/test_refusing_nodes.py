@@ -386,3 +386,13 @@ async def test_two_refusing_nodes_do_not_hide_the_distant_leader_that_they_name(
         for node in trio:
             node.point_to(leader)
         assert (await kv.with_timeout(3).get("k")).entry is None
+
+
+async def test_a_leader_that_has_refused_the_login_is_tried_last(trio: list[FakeNode]) -> None:
+    refusing, serving, leader = trio
+    refusing.always["login"] = serving.always["login"] = raw(protocol.OK, "token")
+    leader.always["login"] = after(0.1, raw(protocol.DENIED, "wrong password", 0, 1))
+    async with connect(trio, user="ann", password="secret") as kv:
+        refusing.always["get"] = UNAVAILABLE
+        refusing.point_to(leader)
+        assert (await kv.get("k")).entry is None
