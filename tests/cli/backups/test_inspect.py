@@ -146,6 +146,7 @@ def test_inspect_shows_the_promise_and_the_latest_votes(call: Call, crashed: Pat
     ]
     change(f"UPDATE votes SET value = x'00' WHERE slot = {last - 2}")(directory)
     lines = call("inspect", str(directory), "--votes", "1000").out.decode().splitlines()
+    lines = [line for line in lines if not line.startswith(" ")]  # Further commands of a slot have rows of their own.
     ballot = ".".join(map(str, ballot))
     assert lines[-last - 2] == f"promised: no vote in a ballot below {ballot}"
     assert [line.split()[:4] for line in lines[-3:]] == [
