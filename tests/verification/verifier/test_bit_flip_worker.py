@@ -11,8 +11,9 @@ import pytest
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.storage.errors import JournalCorrupt
-from paxoskv.storage.identity import Identity
+from paxoskv.storage.identity import FORMAT_WHOLE, FORMAT_XXH64, Identity
 from paxoskv.storage.journal import Journal
+from paxoskv.storage.startup_checks import WAL_NAME
 from paxoskv.verification.verifier.exhaustive.bit_flip_worker import (
     Batch,
     Flip,
@@ -48,6 +49,7 @@ BEFORE = Memory(Identity("c", 1, "life"), Ballot(1, 1), VOTES, frozenset(), seq=
         (replace(BEFORE, promised=Ballot(0, 1)), Outcome.SILENT),
         (replace(BEFORE, promised=Ballot(2, 1)), Outcome.SILENT),
         (replace(BEFORE, identity=Identity("c", 1, "another")), Outcome.SILENT),
+        (replace(BEFORE, identity=replace(BEFORE.identity, format=FORMAT_XXH64)), Outcome.SILENT),
         (replace(BEFORE, lives={2: "a"}), Outcome.SILENT),
     ],
 )
@@ -144,3 +146,18 @@ def test_a_difference_is_told_in_words() -> None:
     after = replace(BEFORE, seq=10, votes={1: VOTES[1], 2: VOTES[1]}, faulty=frozenset({3}))
     assert difference(BEFORE, after) == "seq 9 became 10, the votes in slots [2] changed"
     assert "ValueError" in difference(BEFORE, ValueError("what?"))
+
+
+async def test_a_switch_of_the_format_can_be_lost_only_as_the_last_write(tmp_path: Path) -> None:
+    """P5."""
+    journal = await Journal.create(made := tmp_path / "made", "c", 1)
+    await journal.write([SaveVote(1, VOTES[1], 0)])
+    await journal.switch_to_xxh64()
+    switched = read_files(made)
+    await journal.write([SaveVote(2, VOTES[2], 1)])
+    followed = read_files(made)
+    await journal.close()
+    flip = Flip("killed", WAL_NAME, switched[WAL_NAME].rindex(b"incarnation"))
+    before, after = [await opened(tmp_path / "copy", one) for one in (switched, flip.apply(switched))]
+    assert (after.identity.format, compare(before, after)) == (FORMAT_WHOLE, Outcome.HARMLESS)
+    assert isinstance(await open_files(tmp_path / "copy", flip.apply(followed), "c", 1), JournalCorrupt)

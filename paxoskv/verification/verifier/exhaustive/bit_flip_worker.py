@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from pathlib import Path
 from typing import NamedTuple
@@ -138,7 +138,8 @@ def compare(before: Memory, after: Memory | Exception) -> Outcome:
     """Classify the difference between two openings."""
     if isinstance(after, Exception):
         return Outcome.REFUSED if isinstance(after, StorageError) else Outcome.CRASHED
-    if after.identity != before.identity:
+    # A damaged last write counts as torn (P5). If it has raised the format, the node raises that again.
+    if after.identity != replace(before.identity, format=min(before.identity.format, after.identity.format)):
         return Outcome.SILENT
     if after.seq < before.seq:
         return Outcome.DISOWNED
