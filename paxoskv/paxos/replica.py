@@ -628,20 +628,26 @@ class Replica:
         Raises: Implausible, for example if the ballot belongs to another node than `sender`.
         """
         self._validator.check_owner(sender, msg.ballot)
+        had_room = self.log.has_room(msg.slot)
         if self._acceptor.on_accept(sender, msg, out):
-            self._on_proposal(sender, msg, now, out)
+            self._on_proposal(sender, msg, had_room, now, out)
         elif self.log_conflict:
             self._stand_apart(now, out)
 
-    def _on_proposal(self, sender: NodeId, msg: Accept | AcceptAgain, now: float, out: Effects) -> None:
+    def _on_proposal(self, sender: NodeId, msg: Accept | AcceptAgain, had_room: bool, now: float, out: Effects) -> None:
         """Use what a proposal says besides its value, after the acceptor has found its ballot valid.
 
         If the sender is the leader that we should follow, the proposal shows that it is alive, as a heartbeat does. The
         proposal also carries the sender's commit slot, from which we learn which earlier slots are chosen.
+        had_room: whether there was room for a vote when the proposal arrived.
         """
         if self._leads_us(msg.ballot, msg.commit_slot):
             self._hear_leader(sender, msg.ballot, now, out)
         self._on_commit(sender, msg, now, out)
+        # Chosen slots free the memory of their votes (P33). If that has made room, we need not wait for the leader to
+        # repeat its proposal. We cannot learn before we vote, because the acceptor may find the proposal implausible.
+        if not had_room and self.log.has_room(msg.slot):
+            self._handlers[type(msg)](sender, msg, now, out)
 
     def _on_accepted(self, sender: NodeId, msg: Accepted, now: float, out: Effects) -> None:
         """On the leader, count a node's vote, and add the slots that are now chosen to `out.chosen`.
@@ -679,8 +685,9 @@ class Replica:
 
     def _on_accept_again(self, sender: NodeId, msg: AcceptAgain, now: float, out: Effects) -> None:
         self._validator.check_owner(sender, msg.ballot)
+        had_room = self.log.has_room(msg.slot)
         if self._acceptor.on_accept_again(sender, msg, out):
-            self._on_proposal(sender, msg, now, out)
+            self._on_proposal(sender, msg, had_room, now, out)
 
     def _on_value_needed(self, sender: NodeId, msg: ValueNeeded, now: float, out: Effects) -> None:
         if self._leader:

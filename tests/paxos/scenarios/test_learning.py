@@ -9,10 +9,11 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.paxos import learner, log
-from paxoskv.paxos.ballot import NOOP
-from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Learn
+from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
+from paxoskv.paxos.ballot import NO_BALLOT, NOOP
+from paxoskv.paxos.messages import Accept, AcceptAgain, Accepted, CatchUp, Learn
 from tests.paxos.steps import assert_all_nodes_caught_up, run_and_drop
-from tests.paxos.world import Cluster
+from tests.paxos.world import Cluster, Packet
 
 pytestmark = pytest.mark.core
 
@@ -265,3 +266,55 @@ def test_a_peer_that_lost_unsynced_slots_does_not_hold_up_a_laggard() -> None:
     cluster.heal()
     cluster.run_for(seconds=0.6)
     assert_all_nodes_caught_up(cluster)
+
+
+def test_a_follower_votes_at_once_if_the_proposal_frees_its_memory(monkeypatch) -> None:
+    """P33: the leader has room as soon as a slot is chosen, and a follower learns that only from the next proposal."""
+    monkeypatch.setattr(log, "OPEN_BYTES_MAX", 4)
+    cluster = Cluster()
+    cluster.elect(1)
+
+    # Each value fills the memory for open votes. No time passes, so there is no heartbeat and no repetition.
+    for value in (b"first", b"second", b"third"):
+        slot = cluster.propose(1, value)
+        cluster.deliver(Accept)
+        assert [packet.message.slot for packet in cluster.on_wire(Accepted, to=1)] == [slot, slot]
+        cluster.deliver_all()
+        assert cluster.commit_slots() == {1: slot, 2: slot - 1, 3: slot - 1}
+
+
+def test_a_follower_asks_at_once_for_a_named_value_if_the_proposal_frees_its_memory(monkeypatch) -> None:
+    """P33, P46: the same holds if the leader only names its value, because the follower has probably received it."""
+    monkeypatch.setattr(log, "OPEN_BYTES_MAX", 4)
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.propose(1, b"first")
+    cluster.deliver_all()
+
+    # The proposal of a large value is lost, and the repetition names it.
+    slot = cluster.propose(1, b"x" * NAMED_BYTES_MIN)
+    cluster.drop_all()
+    ballot = cluster.replica(1).ballot
+    cluster.deliver_packet(Packet(1, 2, AcceptAgain(ballot, slot, of=NO_BALLOT, commit_slot=slot - 1)))
+
+    cluster.deliver_all()
+    assert cluster.commit_slots()[1] == slot
+
+
+def test_a_follower_that_lacks_a_chosen_value_keeps_its_memory_bounded(monkeypatch) -> None:
+    """P33: only slots that the follower can take for chosen free its memory, and not all that are announced."""
+    monkeypatch.setattr(log, "OPEN_BYTES_MAX", 4)
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.run_for(seconds=0.2)
+
+    # Node 2 misses the first value, and its requests for that value are lost.
+    missed = cluster.propose(1, b"missed")
+    cluster.intercept(Accept, to=2)
+    cluster.deliver_all()
+    cluster.cut_one_way(2, 1)
+    for value in (b"kept", b"put off", b"put off too"):
+        cluster.propose(1, value)
+        cluster.deliver_all()
+
+    assert [slot for slot, _ in cluster.replica(2).log.open_votes(missed)] == [missed + 1]
