@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from errno import EISDIR
 from functools import cache
 from ssl import SSLContext
 from typing import Any, NamedTuple
@@ -28,6 +29,9 @@ class BadEnvironment(BadRequest):
 
 class _DirectoryGiven(BadRequest, IsADirectoryError):
     """A directory stands in place of a PEM file. Programs written for 0.13.0 catch the second class."""
+
+    errno = EISDIR
+    strerror = os.strerror(EISDIR)
 
 
 class UnshownName(str):

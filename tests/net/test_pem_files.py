@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import codecs
+import errno
 import ssl
 import textwrap
 from pathlib import Path
@@ -98,8 +99,9 @@ def test_a_directory_in_place_of_a_file_is_named(files: Files, which: str) -> No
 
 @pytest.mark.parametrize("caught", [BadRequest, IsADirectoryError])
 def test_a_program_can_catch_a_directory_by_either_class(tmp_path, caught: type[Exception]) -> None:
-    with pytest.raises(caught, match="Is a directory"):
+    with pytest.raises(caught, match=r"^cannot read .*: Is a directory") as raised:
         tls_context(tmp_path)
+    assert (raised.value.errno, raised.value.strerror) == (errno.EISDIR, "Is a directory")
 
 
 def test_a_list_of_revoked_keys_names_a_key_of_another_form(files: Files) -> None:
