@@ -129,13 +129,23 @@ def test_an_old_sector_in_a_commit_that_another_follows_is_refused(tmp_path, acc
 def test_a_flipped_bit_in_the_second_last_commit_is_refused(tmp_path, accepted, split, pages):
     """With 128 pages, the top bit of most words cancels the mark in the checksum."""
     log, last = reused(tmp_path, [1] * (split - 1) + [2, 1], pages).after, start_of(split)
-    # Only the last frame's checksum and mark tie the next commit to this one, so the log cannot reveal their loss.
-    headers = [*range(last - FRAME_BYTES, last - PAGE_BYTES), *range(last, last + 16)]
+    # Only the last frame's mark shows that another commit follows this one, so the log cannot reveal its loss.
+    headers = [*range(last - FRAME_BYTES, last - PAGE_BYTES), *range(last, last + FRAME_HEADER_BYTES)]
     page = range(last + FRAME_HEADER_BYTES, last + FRAME_BYTES)
     for at, bit in product([*headers, *page[:12], *page[-12:], *Random(2).sample(page, 12)], range(8)):
         damaged = flipped(log, at, bit)
         if any(damaged[last + 4 : last + 8]):
             assert accepted(damaged) is None, (at - last, bit)
+
+
+@pytest.mark.parametrize("last_frames", [1, 3])
+def test_a_commit_with_a_damaged_checksum_is_known_by_the_true_one(tmp_path, accepted, last_frames):
+    """P66 looks for the last durable commit in another log, by its checksum."""
+    log, wal = reused(tmp_path, [1, 1, last_frames]).after, tmp_path / WAL_NAME
+    wal.write_bytes(log)
+    sums = read_log(wal, PAGE_BYTES).commits[1].sums
+    wal.write_bytes(damaged := flipped(log, start_of(1) + 16, 0))
+    assert (accepted(damaged), read_log(wal, PAGE_BYTES).last_durable) == (None, sums)
 
 
 @pytest.mark.parametrize("split", [AFTER_MARK, AFTER_SALTS])
