@@ -98,7 +98,7 @@ OLDER, PREVIOUS = validation.OLDER_FEATURES, validation.PREVIOUS_FEATURES
         ("0.3.0", set(), ("expiring counters",), validation.FEATURES_OF_0_3, None),
         ("older", set(), (EXPIRING,), {EXPIRING}, None),
         ("older", OLDER, ("raise-revision",), validation.FEATURES_OF_0_3, "0.2.0"),
-        ("0.3.0", set(), (SET_QUOTA,), PREVIOUS, "0.3.0"),
+        ("0.3.0", set(), (SET_QUOTA,), validation.FEATURES_OF_0_4, "0.3.0"),
         ("older", validation.FEATURES_OF_0_3, ("raise-revision",), validation.FEATURES_OF_0_3, None),
         ("older", PREVIOUS, (SET_QUOTA,), PREVIOUS, None),
         ("older", PREVIOUS, ("a",), NEXT, validation.PREVIOUS_VERSION),
