@@ -99,7 +99,7 @@ network: $(INSTALLED)  ## try a deployment with TLS and users in network namespa
 seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in build/release
 	@exec $(BIN)/python -m scripts.release --only seeds slowness overload deploys progress
 
-release: $(INSTALLED)  ## every check that a release needs; a second run repeats only what has not passed
+release: $(INSTALLED)  ## every check that a release needs; a second run repeats only what has failed or is out of date
 	@exec $(BIN)/python -m scripts.release
 
 prove: $(INSTALLED)  ## long runs of all verification tools, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing

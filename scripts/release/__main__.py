@@ -15,16 +15,16 @@ from threading import Thread
 import click
 from msgspec.structs import replace
 
-from paxoskv.version import __version__
 from scripts.deploy import stamps
 from scripts.etcd.tools import output
-from scripts.release import attempts
+from scripts.release import attempts, inputs
 from scripts.release.attempts import Attempt
 from scripts.upgrade import PREVIOUS_RELEASE
 
 ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/release"
 RECORD_NAME = "attempts.jsonl"
+VERSION_FILE = "paxoskv/version.py"
 
 # The commands find the seed of their attempt in the shell variable SEED.
 PYTEST = "-m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20 --hypothesis-seed=$SEED"
@@ -82,8 +82,17 @@ def git(*arguments: str) -> str:
 
 
 def runs_of(step: str) -> list[Attempt]:
-    """Return the attempts at a step of this version's release."""
-    return attempts.read(LOGS / RECORD_NAME, __version__, step)
+    """Return the attempts at a step of this release."""
+    return attempts.read(LOGS / RECORD_NAME, PREVIOUS_RELEASE, step)
+
+
+def changes_since(passed: Attempt) -> list[str]:
+    """Return the files that a step reads, and that have changed since its pass was made or accepted."""
+    commit = passed.accepted_at or passed.commit
+    names = git("diff", "--name-only", "--no-renames", commit, "--").splitlines()
+    if VERSION_FILE in names and not git("diff", "-I^__version__ = ", commit, "--", VERSION_FILE):
+        names[names.index(VERSION_FILE)] = inputs.VERSION_NUMBER
+    return [name for name in names if inputs.is_read(name, passed.step)]
 
 
 def run_step(step: str, command: str, commit: str) -> None:
@@ -96,14 +105,16 @@ def run_step(step: str, command: str, commit: str) -> None:
     began_s = time.monotonic()
     with (LOGS / f"{step}-{len(runs) + 1}-{seed}.log").open("a") as log:
         click.echo(f"{step}: SEED={seed}; {command} > {log.name}")
-        attempt = Attempt(__version__, step, commit, seed, "started", Path(log.name).name)
+        began = time.strftime("%Y-%m-%d %H:%M")
+        attempt = Attempt(step, commit, seed, "started", Path(log.name).name, PREVIOUS_RELEASE, began)
         attempts.append(LOGS / RECORD_NAME, attempt)
         code = subprocess.call(
             line, shell=True, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
     if code != -signal.SIGINT:
-        attempts.append(LOGS / RECORD_NAME, replace(attempt, result="failed" if code else "passed"))
-        click.echo(f"{step}: {'FAILED' if code else 'passed'} after {time.monotonic() - began_s:.0f} s")
+        seconds = round(time.monotonic() - began_s)
+        attempts.append(LOGS / RECORD_NAME, replace(attempt, result="failed" if code else "passed", seconds=seconds))
+        click.echo(f"{step}: {'FAILED' if code else 'passed'} after {seconds} s")
 
 
 def run_steps(steps: Sequence[str], commit: str) -> None:
@@ -133,9 +144,29 @@ def explain(step: str, cause: str) -> None:
     click.echo(f"The cause of {failures[0].log} is recorded.")
 
 
+def accept(steps: Sequence[str], commit: str) -> None:
+    """Record that the last pass of each step counts for `commit` too."""
+    if not steps:
+        raise click.UsageError("--accept needs the names of steps")
+    if unpassed := [step for step in steps if not attempts.has_passed(runs_of(step))]:
+        raise click.UsageError(f"only a pass can be accepted, and these steps have none: {', '.join(unpassed)}")
+    for step in open_steps(steps):
+        passed = runs_of(step)[-1]
+        click.echo(f"{step} is accepted although these have changed: {', '.join(changes_since(passed))}")
+        attempts.append(LOGS / RECORD_NAME, replace(passed, accepted_at=commit))
+
+
+def describe_pass(passed: Attempt) -> str:
+    """Return a line with the commit and time of a pass, and with the reason if it is out of date."""
+    line = f"{passed.step:<13} passed at {passed.commit}, began {passed.began}, took {passed.seconds:>5} s"
+    if passed.step != TRIALS and (changed := changes_since(passed)):
+        others = f" and {len(changed) - 1} more" if changed[1:] else ""
+        return f"{line}; OUT OF DATE because of {changed[0]}{others}"
+    return f"{line}; accepted for {passed.accepted_at}" if passed.accepted_at else line
+
+
 def print_summary(steps: Sequence[str]) -> None:
-    """Print all failed and interrupted runs, the commit at which each step has passed, and what has changed since."""
-    passed_at: dict[str, list[str]] = {}
+    """Print all failed and interrupted runs, and then the last pass of each step."""
     for step in steps:
         runs = runs_of(step)
         for failure in (one for one in runs if one.result == "failed"):
@@ -143,22 +174,21 @@ def print_summary(steps: Sequence[str]) -> None:
             click.echo(f"{step} failed at {failure.commit} with seed {failure.seed}: {cause}")
         for run in (one for one in runs if one.result == "started"):
             click.echo(f"{step} was interrupted at {run.commit}. Look for a failure or a hang in {LOGS / run.log}")
-        if attempts.has_passed(runs):
-            passed_at.setdefault(runs[-1].commit, []).append(step)
-    for commit, passed in passed_at.items():
-        click.echo(f"Passed at {commit}: {', '.join(passed)}")
-        for name in git("diff", "--name-only", "--no-renames", commit, "--").splitlines():
-            click.echo(f"  changed since: {name}")
+    for runs in filter(attempts.has_passed, map(runs_of, steps)):
+        click.echo(describe_pass(runs[-1]))
 
 
 def open_steps(steps: Iterable[str]) -> list[str]:
-    """Return those of the steps that have not passed."""
-    return [step for step in steps if not attempts.has_passed(runs_of(step))]
+    """Return those of the steps that have not passed, or whose pass is out of date."""
+    return [step for step in steps if not attempts.has_passed(runs := runs_of(step)) or changes_since(runs[-1])]
 
 
 @click.command()
 @click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
 @click.option("--only", is_flag=True, help="Let the exit code depend on the named steps alone.")
+@click.option(
+    "--accept", "accepts", is_flag=True, help="Let the named steps' passes count although files have changed."
+)
 @click.option(
     "--explain",
     "explanation",
@@ -166,14 +196,14 @@ def open_steps(steps: Iterable[str]) -> list[str]:
     metavar="STEP CAUSE",
     help="Record the cause of a step's oldest unexplained failure, and run nothing.",
 )
-def main(steps: tuple[str, ...], only: bool, explanation: tuple[str, str] | None) -> None:
-    """Run the named steps, or all that have not passed yet. The logs and attempts.jsonl are in build/release.
+def main(steps: tuple[str, ...], only: bool, accepts: bool, explanation: tuple[str, str] | None) -> None:
+    """Run the named steps, or all that lack a current pass. The logs and attempts.jsonl are in build/release.
 
     Without names, it also runs the trials of the files in deploy/ that have changed since the last release.
 
     A step keeps its seed until it passes. The exit code is 0 only when every step and trial has passed, and every
-    failure is explained. The summary lists the files that have changed since a step passed. If they concern the step,
-    run it again by its name.
+    failure is explained. A pass is out of date once a file that the step reads has changed. If the step runs none of
+    the changed code, --accept lets its pass count until the next such change, and runs nothing.
     """
     if explanation:
         explain(*explanation)
@@ -183,6 +213,9 @@ def main(steps: tuple[str, ...], only: bool, explanation: tuple[str, str] | None
     if changed := git("status", "--porcelain"):
         raise click.ClickException(f"an attempt is recorded with its commit, so commit these files first:\n{changed}")
     commit = git("rev-parse", "--short=12", "HEAD")
+    if accepts:
+        accept(steps, commit)
+        return
     trials = stamps.open_trials(PREVIOUS_RELEASE)  # without the history, this fails before any step has run
     LOGS.mkdir(parents=True, exist_ok=True)
     run_steps(steps or open_steps(STEPS), commit)
@@ -193,7 +226,7 @@ def main(steps: tuple[str, ...], only: bool, explanation: tuple[str, str] | None
     print_summary(judged)
     open_trials = [f"the trial {trial}" for trial in stamps.open_trials(PREVIOUS_RELEASE)]
     if left := open_steps(steps) if only else open_steps(STEPS) + open_trials:
-        raise click.ClickException(f"not passed yet: {', '.join(left)}")
+        raise click.ClickException(f"not passed yet, or out of date: {', '.join(left)}")
     if left := [step for step in judged if attempts.unexplained(runs_of(step))]:
         remedy = "Find each cause, and record it with `python -m scripts.release --explain STEP CAUSE`"
         raise click.ClickException(f"these steps have failures that are not explained: {', '.join(left)}. {remedy}")

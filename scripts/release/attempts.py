@@ -11,18 +11,23 @@ import msgspec
 
 
 class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One line of the record. A run gets a line when it starts, when it ends, and when its failure is explained.
+    """One line of the record. A run gets a line when it starts, when it ends, and when it is explained or accepted.
 
     log: the name of the run's log, which no other run has.
+    previous_release: tells releases apart, because the number of the next one may still change.
+    accepted_at: a later commit for which somebody has accepted the pass.
     """
 
-    version: str
     step: str
     commit: str
     seed: int
     result: Literal["started", "passed", "failed"]
     log: str
+    previous_release: str = ""
+    began: str = ""
+    seconds: int = 0
     cause: str = ""
+    accepted_at: str = ""
 
 
 def append(record: Path, attempt: Attempt) -> None:
@@ -31,7 +36,7 @@ def append(record: Path, attempt: Attempt) -> None:
         file.write(msgspec.json.encode(attempt) + b"\n")
 
 
-def read(record: Path, version: str, step: str) -> list[Attempt]:
+def read(record: Path, previous_release: str, step: str) -> list[Attempt]:
     """Return the last line of each run of a step, in the order in which the runs started."""
     runs = {}
     for number, line in enumerate(record.read_bytes().splitlines() if record.exists() else [], 1):
@@ -39,7 +44,7 @@ def read(record: Path, version: str, step: str) -> list[Attempt]:
             attempt = msgspec.json.decode(line, type=Attempt)
         except msgspec.DecodeError as error:
             raise click.ClickException(f"line {number} of {record} is damaged ({error}); correct it") from None
-        if (attempt.version, attempt.step) == (version, step):
+        if (attempt.previous_release, attempt.step) == (previous_release, step):
             runs[attempt.log] = attempt
     return list(runs.values())
 

@@ -1,6 +1,7 @@
 """The checks of a release fail when they should."""
 
 import json
+import re
 import subprocess
 import tomllib
 from contextlib import suppress
@@ -14,7 +15,7 @@ from scripts.etcd import __main__ as suites
 from scripts.etcd.tools import program
 from scripts.mutants import generate
 from scripts.mutants.generate import changed_lines, spare_other_lines
-from scripts.release import __main__ as release, branches, previous
+from scripts.release import __main__ as release, branches, inputs, previous
 from tests.manual import read
 
 GIT = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
@@ -30,7 +31,7 @@ class Clone:
         subprocess.run(line, shell=True, cwd=self.root, check=True)
 
     def commit(self, change):
-        self.shell(f"{change} && git add paxoskv deploy && {GIT} commit -qm a")
+        self.shell(f"{change} && git add . && {GIT} commit -qm a")
 
     def release(self, *arguments):
         (self.root / "ran").write_text("")
@@ -42,9 +43,9 @@ class Clone:
 @pytest.fixture
 def clone(tmp_path, monkeypatch):
     clone = Clone(tmp_path)
+    (tmp_path / ".gitignore").write_text("/*\n!/paxoskv\n!/deploy\n!/docs\n!/tests\n")
     clone.commit("git init -q && mkdir deploy paxoskv && touch paxoskv/a deploy/compose.yaml")
     clone.shell("git branch previous")
-    (tmp_path / ".gitignore").write_text("/*\n!/paxoskv\n!/deploy\n")
     monkeypatch.setattr(release, "ROOT", tmp_path)
     monkeypatch.setattr(release, "LOGS", tmp_path / "logs")
     monkeypatch.setattr(release, "PREVIOUS_RELEASE", "previous")
@@ -89,20 +90,66 @@ def test_a_step_repeats_its_seed_until_it_passes_and_keeps_every_log(clone, endi
     ]
 
 
-def test_a_resumed_release_shows_what_has_changed_since_each_step_passed(clone):
-    first = release.git("rev-parse", "--short=12", "HEAD")
+def test_a_step_is_repeated_after_a_change_of_the_product(clone):
+    del release.STEPS["one"]
+    release.STEPS["fuzz"] = "echo fuzz >>ran"
     clone.release("verify")
-    clone.shell("touch paxoskv/b")
+    clone.shell("touch paxoskv/b paxoskv/c")
     assert clone.release() == (1, [])
     assert "commit these files first" in clone.output
     clone.commit("true")
+    assert clone.release("fuzz") == (1, ["fuzz"])
+    assert "; OUT OF DATE because of paxoskv/b and 1 more\n" in clone.output
+    assert clone.release() == (0, ["verify"])
+    commit = release.git("rev-parse", "--short=12", "HEAD")
+    passes = re.findall(rf"^(\w+) +passed at {commit}, began [\d-]+ [\d:]+, took +\d+ s$", clone.output, re.MULTILINE)
+    assert passes == ["verify", "fuzz"]
+
+
+def test_a_pass_does_not_count_if_the_product_has_changed_during_the_step(clone):
+    release.STEPS["verify"] = "echo changed >paxoskv/a"
+    assert clone.release("--only", "verify") == (1, [])
+
+
+def test_an_accepted_pass_counts_until_the_next_change(clone):
+    assert clone.release("--accept", "verify") == (2, [])
+    clone.release()
+    first = release.git("rev-parse", "--short=12", "HEAD")
+    clone.commit("touch paxoskv/b")
+    assert clone.release("--accept") == (2, [])
+    assert clone.release("--accept", "verify") == (0, [])
+    assert "paxoskv/b" in clone.output
     assert clone.release() == (0, ["one"])
-    assert f": one\nPassed at {first}: verify\n  changed since: paxoskv/b\n" in clone.output
-
-
-def test_the_attempts_of_an_earlier_version_do_not_count(clone, monkeypatch):
+    assert re.search(rf"verify +passed at {first}, .*; accepted for ", clone.output)
+    clone.commit("touch paxoskv/c")
     assert clone.release() == (0, ["verify", "one"])
-    monkeypatch.setattr(release, "__version__", "99.0.0")
+
+
+@pytest.mark.parametrize(
+    ("change", "repeated"),
+    [
+        ("touch docs/speed.md", ["tests"]),
+        ("touch tests/test_new.py", ["tests", "mutants"]),
+        ("echo '__version__ = 2' >paxoskv/version.py", ["tests"]),
+        ("echo 'import os' >>paxoskv/version.py", ["verify", "tests", "mutants"]),
+    ],
+)
+def test_a_page_a_test_and_the_version_number_repeat_only_the_steps_that_read_them(clone, change, repeated):
+    release.STEPS.clear()
+    release.STEPS.update({step: f"echo {step} >>ran" for step in ("verify", "tests", "mutants")})
+    clone.commit("mkdir docs tests && echo '__version__ = 1' >paxoskv/version.py")
+    clone.release()
+    clone.commit(change)
+    assert clone.release() == (0, repeated)
+
+
+def test_the_readers_of_files_are_steps():
+    assert set().union(*inputs._READERS.values()) <= release.STEPS.keys()
+
+
+def test_the_attempts_at_an_earlier_release_do_not_count(clone, monkeypatch):
+    assert clone.release() == (0, ["verify", "one"])
+    monkeypatch.setattr(release, "PREVIOUS_RELEASE", "HEAD")
     assert clone.release() == (0, ["verify", "one"])
 
 
@@ -120,7 +167,7 @@ def test_a_changed_file_of_deploy_fails_the_release_until_its_trial_has_passed(c
     clone.commit("echo 'services:' >>deploy/compose.yaml")
     assert stamps.with_preparations(stamps.open_trials("previous")) == ["download", "image", "compose"]
     clone.shell("mkdir scripts && touch scripts/__init__.py && echo 'exit(\"no qemu\")' >scripts/deploy.py")
-    assert clone.release() == (1, [])
+    assert clone.release() == (1, ["verify", "one"])
     assert [log.read_text() for log in release.LOGS.glob("test-deploy-*.log")] == ["no qemu\n"]
     clone.release("--explain", "test-deploy", "qemu was missing")
 
@@ -130,7 +177,7 @@ def test_a_changed_file_of_deploy_fails_the_release_until_its_trial_has_passed(c
     with stamps.stamping("compose"):
         pass
     clone.commit("touch paxoskv/b")
-    assert clone.release() == (0, [])
+    assert clone.release() == (0, ["verify", "one"])
     clone.commit("echo 'volumes:' >>deploy/compose.yaml")
     assert stamps.open_trials("previous") == ["compose"]
 
