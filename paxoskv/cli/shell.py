@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from collections.abc import Iterator
+from itertools import dropwhile
 
 import click
 
@@ -14,16 +14,13 @@ from paxoskv.cli.common import failures
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import ClientOptions, client_options, standard_input
 from paxoskv.cli.common.output import print_message
-from paxoskv.internal.text_encoding import TYPOGRAPHIC_QUOTES, NotText, bounded_lines, check_quotes
+from paxoskv.cli.shell_words import split_words
+from paxoskv.internal.text_encoding import NotText, bounded_lines
 
 _LEAVING = ("exit", "quit")
 _EXIT_CODE_MAX = 255
 _PROMPTS = ("$", "paxoskv>", "paxoskv")
 """Prefixes of lines that were copied from a terminal or from the manual."""
-
-_QUOTED = re.compile(r"""\\.|'[^']*'|"(?:\\.|[^"\\])*\"""")
-_COMMENT = re.compile(r"(?<!\S)#")
-_TYPOGRAPHIC = re.compile(rf"(?<!\S)[{TYPOGRAPHIC_QUOTES}]\S*")
 
 
 class _Exit(Exception):
@@ -86,34 +83,22 @@ def _script() -> Iterator[str]:
 def _run(client: ClientOptions, line: str) -> int:
     """Run one line and return its exit code. Raises: _Exit."""
     try:
-        words = _words(line)
+        words = list(dropwhile(_PROMPTS.__contains__, split_words(line)))
     except ValueError as error:
         return failures.report(click.UsageError(f"This line cannot be read: {error}."), client.as_json)
-    while words and words[0] in _PROMPTS:
-        words = words[1:]
     if not words:
         return DONE
     if words[0] in _LEAVING:
         code = " ".join(words[1:]) or "0"
         if re.fullmatch(r"[0-9]{1,3}", code) and int(code) <= _EXIT_CODE_MAX:
             raise _Exit(int(code))
-        problem = f"{words[0]} takes an exit code from 0 to {_EXIT_CODE_MAX}, not {code!r}."
+        problem = f"{words[0]} takes an exit code from 0 to {_EXIT_CODE_MAX}, not {code!r:.60}."
         return failures.report(click.UsageError(problem), client.as_json)
     if words[0] == "shell":
         return failures.report(click.UsageError("You are in the shell already."), client.as_json)
     if words[0] == "help":
         return app.run([*words[1:], "--help"])
     return app.run([*_options(client), *words], client.access.defaults())
-
-
-def _words(line: str) -> list[str]:
-    """Split a line into words. As in any shell, a # inside a word does not start a comment. Raises: ValueError."""
-    outside = _QUOTED.sub(lambda quoted: "_" * len(quoted[0]), line)
-    comment = _COMMENT.search(outside)
-    end = comment.start() if comment else len(line)
-    if typographic := _TYPOGRAPHIC.search(outside, 0, end):
-        check_quotes(line[typographic.start() : typographic.end()])
-    return shlex.split(line[:end])
 
 
 def _options(client: ClientOptions) -> list[str]:

@@ -72,3 +72,11 @@ def test_a_command_that_waits_has_taken_its_input(run):
 def test_a_case_that_cannot_be_set_up_is_reported(run):
     code, errors = run("get key", {"a": "", "a/b": ""})
     assert (code, "FileExistsError" in errors) == (BUG, True)
+
+
+@pytest.mark.parametrize("quote", ["", '"'])
+def test_a_word_in_a_script_may_be_as_long_as_a_value_and_a_longer_one_is_refused(run, quote):
+    assert run("shell", {STANDARD_INPUT: f"put long {quote}{'x' * (1 << 20)}{quote}\n"}).code == DONE
+    code, errors = run("shell", {STANDARD_INPUT: f"put long {quote}{'x' * (16 << 20)}{quote}\n"})
+    assert code == USAGE, errors
+    assert "in a value" in errors
