@@ -64,7 +64,9 @@ def test_the_table_of_commands_is_that_of_the_program() -> None:
 
     def subcommands(name: str) -> list[str]:
         command = app.root.get_command(context, name)
-        return command.list_commands(context) if isinstance(command, click.Group) else []
+        if isinstance(command, click.Group):
+            return command.list_commands(context)
+        return [action for one in command.params if one.name == "action" for action in one.type.choices]
 
     assert [(name, purpose, re.findall(r"`(.+?)`", rest)) for name, purpose, rest in rows] == [
         (name, verb.summary, subcommands(name)) for name, verb in app.COMMANDS.items()

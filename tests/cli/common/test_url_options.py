@@ -151,10 +151,11 @@ def test_a_child_gets_plain_endpoints_and_the_other_variables(call: Call, url, a
     assert call("get", "child").out.decode().strip() == command
 
 
-def test_the_child_of_a_watch_keeps_tls_if_a_flag_has_named_the_ca(call: Call, url, files, monkeypatch):
+@pytest.mark.parametrize("options", [[], ["--coalesce"]])
+def test_the_child_of_a_watch_keeps_tls_if_a_flag_has_named_the_ca(call: Call, url, files, monkeypatch, options):
     call("put", "k", "v")
     monkeypatch.setenv("PAXOSKV_ENDPOINTS", url.partition("?")[0])
-    flags = [f"--{part}" for part in files[1:].split("&")]
+    flags = [f"--{part}" for part in files[1:].split("&")] + options
     assert (
         call("watch", "k", "--initial", "--limit", "1", "--exec", f"{sys.executable} -m paxoskv get k", *flags).code
         == 0
