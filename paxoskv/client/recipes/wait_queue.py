@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from paxoskv.client import internals_for_recipes, ops
-from paxoskv.client.arguments import Interval, interval, to_key
+from paxoskv.client.arguments import Interval, interval, to_bytes, to_key
 from paxoskv.client.caller_identity import BLOCKED, Holder
 from paxoskv.client.calls.base import Text
 from paxoskv.client.calls.watches import read_all
@@ -30,6 +30,9 @@ from paxoskv.kv.wait_queues import AHEAD_MAX, NEAR_MAX
 from paxoskv.net.field_validation import NUMBER_MAX
 
 log = Log(__name__)
+
+NAME_BYTES_MAX = 300
+"""The longest name of a party or a member. A host's full name fits, and so does the key that encodes it."""
 
 
 def to_store(given: object) -> Store:
@@ -57,6 +60,18 @@ def directory(name: Text, kind: str) -> bytes:
             " put another character before that dot, or percent-encode it"
         )
     return prefix + f"/.{kind}/".encode()
+
+
+def to_name(option: str, given: Text | None) -> bytes:
+    """Return the name of a party or a member, or b"" for None. Raises: TypeError, BadRequest."""
+    if given is None:
+        return b""
+    name = to_bytes(f"name of the {option}", given)
+    if not 0 < len(name) <= NAME_BYTES_MAX:
+        raise BadRequest(
+            f"{option} is {shown(given)}: it must have 1 to {NAME_BYTES_MAX} bytes, or be None for no name"
+        )
+    return name
 
 
 def described(directory: bytes) -> str:

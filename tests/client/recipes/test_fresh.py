@@ -338,7 +338,7 @@ async def test_a_registration_is_entered_once_and_raises_a_bug_at_its_end(kv, mo
     assert len(await Registration.members(kv, "web")) == 1
     with pytest.raises(RuntimeError, match="only be entered once"):
         await registration.__aenter__()
-    monkeypatch.setattr("paxoskv.client.recipes.registration.LeasedKey.put", lambda *_: 1 / 0)
+    monkeypatch.setattr("paxoskv.client.leased_key.LeasedKey.put", lambda *_: 1 / 0)
     await kv.delete(registration.key)
     await asyncio.sleep(1)
     with pytest.raises(ZeroDivisionError):
