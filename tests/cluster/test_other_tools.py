@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -16,13 +15,9 @@ import paxoskv.testing
 from paxoskv.cli import app
 from tests.cluster.clusters import START_TIMEOUT_S, environment, mortal
 from tests.manual import PAGES, blocks, read
+from tests.programs import needs
 from tests.support import PortLease, eventually
 from tests.web.nodes import config_in, running
-
-
-def needs(*programs: str) -> pytest.MarkDecorator:
-    missing = [one for one in programs if shutil.which(one) is None]
-    return pytest.mark.skipif(bool(missing), reason=f"NOT TESTED: there is no {' or '.join(missing)}")
 
 
 def shell(text: str, directory: Path) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Sequence
-from functools import partial
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +15,9 @@ from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, replaced
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
-from paxoskv.cli.common.output import count_text, entry_document, escape, print_result
+from paxoskv.cli.common.output import OutputLost, count_text, entry_document, escape, print_result
 from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.migration.export_stream import ExportStream
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
 
@@ -30,8 +31,9 @@ Write = Callable[[str], object]
 def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int:
     """Print the keys that start with PREFIX, or all keys, as JSON Lines for `paxoskv import`.
 
-    All keys are read at one revision. With --file, FILE is created or replaced only when the export is complete. A
-    key with a TTL has its remaining seconds in ttl_s.
+    All keys are read at one revision. With --file, FILE is created or replaced only when the export is complete. On
+    standard output, an export that does not finish ends inside a line, which `import` refuses. A key with a TTL has its
+    remaining seconds in ttl_s.
 
     \b
       paxoskv export config/ > config.jsonl
@@ -40,11 +42,10 @@ def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int
     progress = ProgressLine()
     try:
         if path in (None, STANDARD_STREAM):
-            perform(client, lambda kv: _write(kv, os.fsencode(prefix), click.echo, progress))
+            _print(client, os.fsencode(prefix), progress)
             return DONE
         with replaced(path) as file:
-            write = partial(print, file=file)
-            keys, revision = perform(client, lambda kv: _write(kv, os.fsencode(prefix), write, progress))
+            keys, revision = perform(client, lambda kv: _write(kv, os.fsencode(prefix), file.write, progress))
     except Compacted as error:
         raise Failure(
             NOT_MET,
@@ -62,14 +63,28 @@ def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int
     return DONE
 
 
+def _print(client: ClientOptions, prefix: bytes, progress: ProgressLine) -> None:
+    """Export to standard output. Raises: PaxoskvError, OutputLost."""
+    stream = ExportStream()
+    try:
+        perform(client, lambda kv: _write(kv, prefix, stream.write, progress))
+    except OutputLost:
+        raise
+    except Exception:
+        if client.as_json:  # The error follows as a line of its own, which `import` refuses.
+            with suppress(OutputLost):
+                stream.finish()
+        raise
+    stream.finish()
+
+
 async def _write(kv: Client, prefix: bytes, write: Write, progress: ProgressLine) -> tuple[int, int]:
     """Write all keys, a page at a time; return how many they are, and the revision. Raises: Compacted."""
     keys = 0
     continuation: Continuation | None = None
     while True:
         page = await kv.range(prefix, continuation=continuation)
-        if page.entries:
-            write("\n".join(map(json.dumps, await _documents(kv, page.entries))))
+        write("".join(f"{json.dumps(document)}\n" for document in await _documents(kv, page.entries)))
         keys += len(page.entries)
         continuation = page.continuation
         if continuation is None:
