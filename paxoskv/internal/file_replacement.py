@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import errno
+import os
+import re
 import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +17,8 @@ from paxoskv.internal.draft_names import remove_abandoned_in, reserved, reserved
 from paxoskv.internal.file_modes import Content, create_draft, keep_mode
 from paxoskv.internal.flushing import flush, sync_folder_if_possible
 from paxoskv.internal.symbolic_links import followed
+
+_STANDARD_STREAM = re.compile(r"/(dev|proc/\d+(/task/\d+)?)/fd/[012]")
 
 
 @contextmanager
@@ -28,6 +33,8 @@ def replacing(
     cleans_up: whether to search the folder for abandoned drafts. One search is enough for a series of files.
     Raises: FileExistsError if another process is writing `name`; OSError.
     """
+    if leads_to_standard_stream(path):
+        raise OSError(errno.EINVAL, "it leads to a standard stream: give the name of a file", str(path))
     folder, model = followed(path.parent), mode_of or path
     if cleans_up:
         remove_abandoned_in(folder)
@@ -38,6 +45,18 @@ def replacing(
         if content is Content.ORDINARY:  # Other drafts are private until they are published.
             keep_mode(stream.fileno(), model, content)
         yield Draft(draft, stream, path, model, content)
+
+
+def leads_to_standard_stream(path: Path) -> bool:
+    """Whether `path` is like /dev/stdout, which seems to be a link to an ordinary file if the stream is redirected."""
+    seen = set()
+    while (path := Path(os.path.realpath(path.parent), path.name)) not in seen:
+        if _STANDARD_STREAM.fullmatch(str(path)):
+            return True
+        seen.add(path)
+        if os.path.islink(path):
+            path = path.parent / path.readlink()
+    return False
 
 
 @dataclass(frozen=True, slots=True)

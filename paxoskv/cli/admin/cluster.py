@@ -16,6 +16,7 @@ from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.common.options import TIMEOUT_S, as_user, output_option
 from paxoskv.cli.common.output import OutputLost, escape, print_message, print_result
+from paxoskv.cli.common.signals import handlers_restored
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.diagnose import status
 from paxoskv.cli.local import create_and_preflight, directory_layout as files, members, processes
@@ -333,7 +334,8 @@ def _in_foreground(layout: Layout, started: list[Started], as_json: bool) -> int
     text = f"starting {len(started)} nodes, data and logs in {directory}, clients connect to {','.join(endpoints)}"
     try:
         narrator.print(text, "started", endpoints=endpoints, directory=directory)
-        return asyncio.run(follow(layout, started, narrator))
+        with handlers_restored():
+            return asyncio.run(follow(layout, started, narrator))
     except OutputLost:  # for example, the terminal was closed
         processes.wait_found(layout, started)
         processes.stop_all(layout)

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import signal
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from paxoskv.cli.common.options import ClientOptions
-from paxoskv.cli.common.signals import stop_signals
+from paxoskv.cli.common.signals import break_stalled_output, handlers_restored, stop_signals
 from paxoskv.client import Client, connect
 from paxoskv.client.transport.lease_keepalive import LOSS_LOGGER
 
@@ -26,7 +27,8 @@ def perform(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], 
     wait: whether `work` begins only once a node has answered. If False, the client connects in the background.
     Raises: PaxoskvError.
     """
-    return asyncio.run(connected(client, work, wait=wait))
+    with handlers_restored():
+        return asyncio.run(connected(client, work, wait=wait))
 
 
 async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Result]], *, wait: bool = True) -> Result:
@@ -47,7 +49,8 @@ def run_loop(work: Coroutine[Any, Any, Result], *, shares_streams: bool = False)
     Raises: KeyboardInterrupt.
     """
     try:
-        return (asyncio.run if shares_streams else run_fast)(_with_signals(work))
+        with handlers_restored():
+            return (asyncio.run if shares_streams else run_fast)(_with_signals(work))
     except asyncio.CancelledError:
         raise KeyboardInterrupt from None
 
@@ -57,7 +60,18 @@ def take_signals_for_interrupt(task: asyncio.Task[Any] | None = None) -> None:
     task = task or asyncio.current_task()
     assert task is not None, "called from a coroutine"
     for number in stop_signals():
-        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
+        call_on_signal(number, task.cancel)
+
+
+def call_on_signal(number: signal.Signals, callback: Callable[[], object]) -> None:
+    """Let the running loop call `callback` after a signal. A stop signal also ends a write that blocks the loop.
+
+    Run the loop within `handlers_restored`.
+    """
+    asyncio.get_running_loop().add_signal_handler(number, callback)
+    if number != signal.SIGINT:
+        # The loop learns of signals through `signal.set_wakeup_fd`, whichever handler Python calls.
+        signal.signal(number, lambda *_: break_stalled_output())
 
 
 def run_fast(work: Coroutine[Any, Any, Result]) -> Result:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -35,6 +36,7 @@ def run_to_end(work: Callable[[], Result]) -> Result:
 
     def end(number: int, _: object) -> None:
         nonlocal first_s
+        break_stalled_output()
         if not first_s:
             first_s = time.monotonic()
             raise _Ended(number)
@@ -50,6 +52,18 @@ def run_to_end(work: Callable[[], Result]) -> Result:
         raise
 
 
+def break_stalled_output() -> None:
+    """Make writes to stdout or stderr fail, as if its reader had left, if it has no room now.
+
+    The handler of a stop signal calls this, because a command that waits for a reader can neither clean up nor exit.
+    """
+    for fd in {1, 2}.difference(select.select([], [1, 2], [], 0)[1]):
+        reader, writer = os.pipe()
+        os.close(reader)
+        os.dup2(writer, fd)
+        os.close(writer)
+
+
 def _die(number: int) -> None:
     """Exit at once by the signal, as its sender expects. Buffered output is dropped, because writing it may block."""
     if os.getpid() == 1:  # a container's init process ignores default signal actions
@@ -63,11 +77,25 @@ def interruptible() -> Iterator[None]:
     """Make `stop_signals` raise KeyboardInterrupt in a block outside `run_loop`, so that it can undo its work."""
 
     def interrupt(*_: object) -> None:
+        break_stalled_output()
         raise KeyboardInterrupt
 
-    before = {number: signal.signal(number, interrupt) for number in stop_signals()}
+    with handlers_restored():
+        for number in stop_signals():
+            signal.signal(number, interrupt)
+        yield
+
+
+@contextmanager
+def handlers_restored() -> Iterator[None]:
+    """Give SIGINT, SIGTERM and SIGHUP their present handlers again after the block.
+
+    An event loop does not: asyncio's leaves the default action, and uvloop a handler that does nothing.
+    """
+    before = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
     try:
         yield
     finally:
         for number, handler in before.items():
-            signal.signal(number, handler)
+            if signal.getsignal(number) != handler:  # Only the main thread may set one.
+                signal.signal(number, handler)

@@ -7,9 +7,11 @@ import os
 import signal
 import sys
 from collections.abc import Collection
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from paxoskv.cli.common.async_runner import call_on_signal
 from paxoskv.cli.common.failures import CORRUPT, DONE, UNAVAILABLE, USAGE
 from paxoskv.cli.common.output import escape, print_message, print_result
 from paxoskv.cli.local import directory_layout as files, processes
@@ -137,16 +139,15 @@ async def follow(layout: Layout, started: Collection[Started], narrator: EventPr
 
     A second signal kills the nodes that are still running.
     """
-    loop = asyncio.get_running_loop()
     stop = asyncio.Event()
     for number in STOP_SIGNALS:
-        loop.add_signal_handler(number, stop.set)
+        call_on_signal(number, stop.set)
     watcher = Watcher(layout, started, narrator)
     await watcher.watch(stop)
     if not stop.is_set():
         return _worst(watcher.last_endings())
     for number in STOP_SIGNALS:
-        loop.add_signal_handler(number, _kill_all, layout)
+        call_on_signal(number, partial(_kill_all, layout))
     layout = files.current(layout)
     narrator.print("stopping; interrupt again to kill the nodes", "stopping")
     await asyncio.to_thread(processes.wait_found, layout, started)

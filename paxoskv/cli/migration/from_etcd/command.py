@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from paxoskv.cli.common.async_runner import perform
+from paxoskv.cli.common.async_runner import call_on_signal, perform
 from paxoskv.cli.common.failures import DONE, Failure, UsageFailure
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.output import count_text, print_document
@@ -86,7 +86,7 @@ def _on_following(mirror: Mirror, progress: ProgressLine) -> None:
         mirror.stop()
 
     for number in (signal.SIGINT, *stop_signals()):
-        loop.add_signal_handler(number, stop)
+        call_on_signal(number, stop)
     progress.print(f"copied {_state(mirror)}; following its changes until Ctrl-C")
 
 
