@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
+from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.file_modes import PRIVATE
 from paxoskv.internal.symbolic_links import open_or_create
 
@@ -90,7 +91,7 @@ def _locked(draft: Path) -> int:
     """Take the lock of a draft, and return its descriptor. Raises: FileExistsError, OSError."""
     lock = _lock_of(draft)
     while True:
-        fd = open_or_create(lock, PRIVATE)
+        fd = _open_lock(lock)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
             with suppress(FileNotFoundError):  # Its last holder may have just deleted it.
@@ -102,6 +103,19 @@ def _locked(draft: Path) -> int:
                 raise FileExistsError(errno.EEXIST, "another process is writing it", str(draft)) from None
             raise
         os.close(fd)
+
+
+def _open_lock(lock: Path) -> int:
+    """Open or create the file of a lock. Raises: OSError."""
+    try:
+        return open_or_create(lock, PRIVATE)
+    except PermissionError as error:
+        if os.path.islink(lock) or not os.path.isfile(lock):
+            raise
+        # Only a process that can open the file can find out whether its holder lives.
+        problem = "another user's command has left this lock, or still holds it"
+        remedy = f"If no such command is running, run `{command_line('rm -f', lock)}`"
+        raise PermissionError(error.errno, f"{error.strerror}: {problem}. {remedy}", str(lock)) from None
 
 
 def _remove(draft: Path) -> None:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import fcntl
 import os
 import re
 import shutil
 import stat
+import sys
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -19,7 +21,7 @@ from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client_config.access_fallbacks import remember
 from paxoskv.client_config.choices import write_whole
 from paxoskv.storage.data_directory import has_room
-from tests.cli.conftest import Call, Shell, Spawn, ending
+from tests.cli.conftest import PIPE, Call, Shell, Spawn, ending
 from tests.client.admin.backups import give
 from tests.client.fake import hold
 from tests.disks import mounted
@@ -256,6 +258,25 @@ async def test_the_next_backup_removes_the_draft_of_a_killed_one(shell: Shell, s
         give(node)
     code, _, err = await ending(await spawn(*BACKUP, "db"))
     assert (code, err, os.listdir()) == (0, "", ["db"])
+
+
+@pytest.mark.root
+async def test_the_message_about_the_lock_of_another_user_says_what_to_remove(shell: Shell) -> None:
+    """Without the capabilities that override a mode, root is like any other owner of a folder."""
+    give(shell.nodes[0])
+    for name in ("db.part", "db.part.lock"):
+        os.close(os.open(name, os.O_CREAT, 0o600))
+        os.chown(name, OTHER, OTHER)
+
+    async def back_up() -> tuple[int, bytes, str]:
+        limited = "setpriv", "--bounding-set=-dac_override,-dac_read_search", sys.executable, "-m", "paxoskv"
+        arguments = "backup", "db", "--endpoints", shell.endpoints, "--timeout", "60"
+        return await ending(await asyncio.create_subprocess_exec(*limited, *arguments, stdout=PIPE, stderr=PIPE))
+
+    code, _, err = await back_up()
+    assert (code, "`rm -f db.part.lock`" in err) == (2, True)
+    os.unlink("db.part.lock")
+    assert ((await back_up())[0], os.listdir()) == (0, ["db"])
 
 
 @pytest.mark.parametrize("second", ["first", "second"])
