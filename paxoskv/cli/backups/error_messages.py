@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
+from paxoskv.backup.reader import Backup, open_backup
 from paxoskv.backup.restore import NotEmpty
 from paxoskv.backup.schema import BackupDamaged, NotABackup
+from paxoskv.cli.common.atomic_files import STANDARD_STREAM, read_from
 from paxoskv.cli.common.failures import CORRUPT, Failure, UsageFailure
 from paxoskv.cli.migration.import_formats import name_of
 from paxoskv.node.runtime.exits import as_failure
@@ -21,8 +23,6 @@ def explained(path: Path) -> Iterator[None]:
         yield
     except BackupDamaged as error:
         raise Failure(CORRUPT, "corrupt", str(error)) from None
-    except NotABackup as error:
-        raise UsageFailure(f"{error}{_what_else(path)}") from None
     except NotEmpty as error:
         raise UsageFailure(str(error)) from None
     except StorageError as error:
@@ -31,11 +31,31 @@ def explained(path: Path) -> Iterator[None]:
         raise UsageFailure(f"{error.filename or path}: {error.strerror or error}") from None
 
 
-def _what_else(path: Path) -> str:
-    """Return a hint about a file that is not a backup."""
-    beginning = b""
-    with suppress(OSError), path.open("rb") as file:
+@contextmanager
+def opened(path: Path, command: str) -> Iterator[Backup]:
+    """Yield the verified backup in a file, or for - on standard input. Errors are `explained`. Raises: Failure.
+
+    command: the paxoskv command that was given `path`.
+    """
+    with explained(path), read_from(path) as file:
+
+        def named(error: Exception) -> str:
+            return str(error).replace(str(file), "standard input") if path == STANDARD_STREAM else str(error)
+
+        try:
+            yield open_backup(file)
+        except NotABackup as error:
+            raise UsageFailure(named(error) + _what_else(file, command)) from None
+        except BackupDamaged as error:
+            raise BackupDamaged(named(error)) from None
+
+
+def _what_else(path: Path, command: str) -> str:
+    """Return a hint about a file that is not a backup. Raises: OSError."""
+    with path.open("rb") as file:
         beginning = file.read(64)
-    if name := name_of(beginning, "restore"):
+    if not beginning:
+        return ". It is empty: check that the commands that wrote it succeeded"
+    if name := name_of(beginning, command):
         return f". This is {name}"
     return ". If it is an export, `paxoskv import` reads it" if beginning.lstrip()[:1] in (b"{", b"[") else ""

@@ -12,9 +12,8 @@ from typing import Any
 
 import click
 
-from paxoskv.backup.reader import open_backup
-from paxoskv.cli.backups.error_messages import explained
-from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, read_from
+from paxoskv.cli.backups.error_messages import explained, opened
+from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName
 from paxoskv.cli.common.failures import CORRUPT, DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, escape, print_document, print_result, table
@@ -88,9 +87,8 @@ def configuration_of(path: Path, file: Path | None, node: int) -> NodeConfig | N
 
 
 def _show_backup(path: Path, as_json: bool) -> int:
-    with explained(path), read_from(path) as file:
-        backup = open_backup(file)
-    facts = asdict(backup.facts)
+    with opened(path, "inspect") as backup:
+        facts = asdict(backup.facts)
     if as_json:
         print_document({"kind": "backup", "file": str(path), "size_bytes": backup.size_bytes, **facts, "sound": True})
     else:

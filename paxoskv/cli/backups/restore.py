@@ -12,10 +12,10 @@ from typing import Any
 
 import click
 
-from paxoskv.backup.reader import Backup, open_backup
+from paxoskv.backup.reader import Backup
 from paxoskv.backup.restore import first_revision, found_node, whole_or_nothing
-from paxoskv.cli.backups.error_messages import explained
-from paxoskv.cli.common.atomic_files import FileName, read_from
+from paxoskv.cli.backups.error_messages import opened
+from paxoskv.cli.common.atomic_files import FileName
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, escape, print_document, print_message
@@ -94,8 +94,7 @@ def restore_command(
         raise UsageFailure(
             "--nodes and --base-port are for a local cluster, and cannot be used to restore a single node"
         )
-    with interruptible(), explained(path), read_from(path) as backup_file:
-        backup = open_backup(backup_file)
+    with interruptible(), opened(path, "restore") as backup:
         _refuse_if_backward(revision, backup.facts.revision)
         found = partial(_found, backup, without_users, revision)
         if is_founder:

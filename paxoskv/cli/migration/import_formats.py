@@ -203,6 +203,7 @@ _PACKED: Final = {
     b"BZh": ("bzip2", "bunzip2 -c"),
     b"PK\x03\x04": ("zip", "unzip -p"),
 }
+_AGE: Final = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
 _REDIS: Final = {b"REDIS": "a dump (RDB)", b"*": "a log (AOF)", b"file appendonly": "a list of logs (AOF)"}
 _SQLITE: Final = b"SQLite format 3\0"
 _BBOLT: Final = 16, b"\xed\xda\x0c\xed"
@@ -218,6 +219,8 @@ def name_of(beginning: bytes, command: str) -> str | None:
         if beginning.startswith(magic):
             pipeline = f"{command_line(unpack, 'FILE')} | {command_line('paxoskv', command, '-')}"
             return f"compressed with {program}: use `{pipeline}`"
+    if beginning.startswith(_AGE):
+        return "encrypted with age: decrypt it first, as `paxoskv docs backup` shows"
     for magic, name in _REDIS.items():
         if beginning.startswith(magic):
             return f"{name} from Redis, which is not supported: see `paxoskv docs export`"
