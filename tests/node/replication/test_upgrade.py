@@ -52,7 +52,8 @@ async def test_an_upgraded_cluster_can_roll_back_until_the_upgrade_is_finished(u
         assert "run `paxoskv upgrade finish`" in await say("doctor")
         for is_changed in (True, False):
             document = json.loads(await say("upgrade", "finish", "-o", "json"))
-            assert document == {"finished": True, "changed": is_changed, "dry_run": False}
+            asked = {"release": paxoskv.__version__, "not_asked": []}
+            assert document == {"finished": True, "changed": is_changed, "dry_run": False, **asked}
     async with running(upgraded) as node:
         assert not (await node.status())["missing_features"]
         has_new_features = validation.FEATURES > validation.PREVIOUS_FEATURES
