@@ -4,7 +4,7 @@
 - A node's time and memory: `time_budget`, `memory_budget`, `upload_budget`, `request_budgets` and `gc_tuning`.
 - Measuring: `histogram` and `tcp_progress`.
 - Starting processes: `python_command` and `launch_method`.
-- Advising commands: `command_lines`.
+- Advising commands: `command_lines` builds them, and `advice` marks them in a message.
 - Reading a user's file within a bound: `small_files`.
 - Replacing files: `file_replacement`, which uses `draft_names`, `file_modes`, `symbolic_links` and `flushing`.
 """

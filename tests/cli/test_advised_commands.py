@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -25,11 +24,13 @@ from paxoskv.client.admin import cluster_status, diagnosis, suggested_commands
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import Access
+from paxoskv.internal.advice import advice
 from paxoskv.net import passwords
 from paxoskv.node.runtime import ports as node_ports
 from paxoskv.storage.lockfile import DirectoryLock
 from tests.backup.making import machine_of, sent, write
-from tests.cli.conftest import Call, Outcome
+from tests.cli.advised import advised
+from tests.cli.conftest import Call
 from tests.cli.directories import born
 from tests.shells import AWKWARD, pasted
 from tests.support import PortLease
@@ -62,15 +63,8 @@ def endpoints() -> Iterator[str]:
         yield node.endpoints
 
 
-def advised(message: object) -> list[list[str]]:
-    """Return the words of each command in a message, after the name of the program."""
-    text = message.out.decode() + message.err if isinstance(message, Outcome) else str(message)
-    found = re.findall(r"`(paxoskv [^`\n]*)`|: (paxoskv .*)", text)
-    return [words[1:] for lines in found for words in pasted("".join(lines))]
-
-
 @pytest.mark.parametrize(
-    ("typed", "advice"),
+    ("typed", "remedy"),
     [
         ("cluster pause 1", "cluster start 1"),
         ("cluster add", "cluster up"),
@@ -79,8 +73,8 @@ def advised(message: object) -> list[list[str]]:
         ("doctor", "cluster start 1"),
     ],
 )
-def test_advice_for_a_stopped_cluster(call: Call, name: str, layout: Layout, typed: str, advice: str) -> None:
-    assert [*advice.split(), "--dir", name] in advised(call(*typed.split(), "--dir", name))
+def test_advice_for_a_stopped_cluster(call: Call, name: str, layout: Layout, typed: str, remedy: str) -> None:
+    assert [*remedy.split(), "--dir", name] in advised(call(*typed.split(), "--dir", name))
 
 
 @pytest.mark.parametrize("flag", ["--tls", "--nodes=1"])
@@ -107,7 +101,7 @@ def test_doctor_advises_to_start_the_cluster_that_it_was_given(
 def test_the_diagnostic_commands_that_doctor_advises_keep_its_directory(
     call: Call, name: str, layout: Layout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    remedy = "`paxoskv doctor`, `paxoskv top`, `paxoskv sysdump FILE`, `paxoskv doctor --endpoints HOST:PORT`"
+    remedy = advice("`paxoskv doctor`, `paxoskv top`, `paxoskv sysdump FILE`, `paxoskv doctor --endpoints HOST:PORT`")
     monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
     assert [words[-1] for words in advised(call("doctor", "--dir", name))] == [name, name, name, "HOST:PORT"]
 
@@ -116,7 +110,9 @@ def test_doctor_names_the_default_directory_because_it_would_ask_the_endpoints_o
     call: Call, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     born(Path(".paxoskv"), {}, base_port=ports.base(2))
-    monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "", "`paxoskv top`")])
+    monkeypatch.setattr(
+        diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "", advice("`paxoskv top`"))]
+    )
     assert advised(call("doctor", "--dir", ".paxoskv").out.decode()) == [["top", "--dir", ".paxoskv"]]
 
 
@@ -125,9 +121,9 @@ def test_advice_for_a_local_cluster_changes_no_other_cluster(
     call: Call, name: str, ports: PortLease, monkeypatch: pytest.MonkeyPatch, typed: str
 ) -> None:
     layout = born(Path(name), {}, base_port=ports.base(2), tls=True)
-    remedy = "`paxoskv delete --prefix FOLDER/`, or see `paxoskv docs repairs`"
+    remedy = advice("`paxoskv delete --prefix FOLDER/`, or see `paxoskv docs repairs`")
     monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
-    monkeypatch.setattr(diagnosis, "rollback", lambda _: "run `paxoskv upgrade finish`")
+    monkeypatch.setattr(diagnosis, "rollback", lambda _: advice("run `paxoskv upgrade finish`"))
     outcome = call(*typed.split(), "--dir", name)
     text = outcome.out.decode()
     if "json" in typed:

@@ -12,6 +12,7 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common import asked_cluster
 from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.common.options import TIMEOUT_S, as_user, output_option
@@ -290,6 +291,10 @@ def _running(directory: Path, node: int | None = None) -> Iterator[Layout]:
 
 def _access(layout: Layout, user: str | None) -> Access:
     """Return the certificates and login of the user who runs the command."""
+    typed_user = user or click.get_current_context().find_root().params["user"]
+    asked_cluster.remember_access(Access(user=typed_user))
+    if typed_user or layout.directory != Path(DEFAULT_DIRECTORY):
+        asked_cluster.remember_local(layout.client_options)
     return as_user(layout.access, user, ",".join(layout.endpoints))
 
 

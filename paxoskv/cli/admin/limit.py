@@ -18,6 +18,7 @@ from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.diagnose.status_queries import remote_target
 from paxoskv.client.admin import diagnosis, quota_usage
 from paxoskv.client.transport import reply_validation
+from paxoskv.internal.advice import advice
 from paxoskv.kv import commands
 from paxoskv.kv.limits import COUNT_MAX, QUOTA_BYTES_MAX, QUOTA_BYTES_MIN, Settable
 
@@ -44,7 +45,9 @@ def list_command(client: ClientOptions) -> int:
     if row := quota_usage.row_of(survey):
         found.append(diagnosis.Limit(QUOTA, row["quota_used_bytes"], row["quota_bytes"]))
     if not found:
-        raise Failure(UNAVAILABLE, "unavailable", "no node has reported its limits: run `paxoskv doctor` to see why")
+        raise Failure(
+            UNAVAILABLE, "unavailable", advice("no node has reported its limits: run `paxoskv doctor` to see why")
+        )
     rows = [(one.name, f"{one.used:,}", f"{one.limit:,}", str(one.node or "")) for one in found]
     print_result(
         client.as_json, {"limits": list(map(asdict, found))}, table([("NAME", "USED", "LIMIT", "NODE"), *rows])

@@ -17,6 +17,7 @@ from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, MOVE, PROMOTE, QUORUM, REMOVE, Member, Membership
 from paxoskv.errors import Unavailable
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.net.addresses import split_address
 
@@ -147,7 +148,7 @@ def explain_command(client: ClientOptions, node: int) -> int:
         silent = [f"{row['endpoint']}: {row['error']}" for row in rows if row["node"] is None]
         if silent:
             raise Unavailable(f"node {node} did not answer; {'; '.join(silent)}")
-        raise click.UsageError(f"No member has the number {node}. `paxoskv member list` shows all.")
+        raise click.UsageError(advice("No member has the number {}. `paxoskv member list` shows all.", node))
     if "reasons" not in row:
         what = "its version does not record them" if row["healthy"] else row["error"]
         raise Unavailable(f"node {node} cannot report its reasons: {what}")

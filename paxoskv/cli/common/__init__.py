@@ -2,5 +2,6 @@
 
 - Input: `options`, `stray_env_characters`, `typo_suggestions`.
 - Running: `async_runner`, `signals`, `member_change_waits`.
-- Output: `output`, `progress`, `atomic_files`, `failures` (errors and exit codes), `directory_commands` (advice).
+- Output: `output`, `progress`, `atomic_files`, `failures` (errors and exit codes).
+- Advice: `asked_cluster`, `directory_commands`, `relayed_advice`.
 """

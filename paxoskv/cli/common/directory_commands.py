@@ -7,14 +7,15 @@ import re
 from collections.abc import Mapping
 
 from paxoskv.client_config.choices import DEFAULT_DIRECTORY
+from paxoskv.internal.advice import with_commands
 from paxoskv.internal.command_lines import Word, command_line
 
 CERTS_DIRECTORY = "certs"
 """The default of `certs`."""
 
 _Directory = str | os.PathLike[str]
-_DIAGNOSTIC = re.compile(r"(?<=`)paxoskv (doctor|top|sysdump FILE)(?=`)")
-_OF_CLIENT = re.compile(r"(?<=`)paxoskv (delete|jobs|limit|ls|member|status|upgrade)\b[^`]*(?=`)")
+_DIAGNOSTIC = re.compile(r"paxoskv (doctor|top|sysdump FILE)")
+_OF_CLIENT = re.compile(r"paxoskv (delete|jobs|limit|ls|member|status|upgrade)\b")
 
 
 def cluster_line(directory: _Directory, verb: str, *operands: Word, **options: Word) -> str:
@@ -32,8 +33,13 @@ def for_cluster(advice: str, directory: _Directory, client_options: Mapping[str,
 
     client_options: they lead a command that has no --dir to this cluster.
     """
-    advice = _DIAGNOSTIC.sub(lambda found: f"{found[0]} {command_line((), dir=directory)}", advice)
-    return _OF_CLIENT.sub(lambda found: f"{found[0]} {command_line((), **client_options)}", advice)
+
+    def point(command: str) -> str:
+        if _DIAGNOSTIC.fullmatch(command):
+            return f"{command} {command_line((), dir=directory)}"
+        return f"{command} {command_line((), **client_options)}" if _OF_CLIENT.match(command) else command
+
+    return with_commands(advice, point)
 
 
 def _unless(default: str, directory: _Directory) -> _Directory | None:

@@ -12,10 +12,13 @@ import click
 from click.exceptions import NoArgsIsHelpError
 
 from paxoskv import errors
+from paxoskv.cli.common.asked_cluster import aimed
 from paxoskv.cli.common.output import OutputLost, print_message
+from paxoskv.cli.common.relayed_advice import message_of, relayed
 from paxoskv.cli.common.typo_suggestions import option_hint
 from paxoskv.client_config.access import BadEnvironment
 from paxoskv.client_config.choices import DamagedChoices
+from paxoskv.internal.advice import advice
 
 DONE = 0
 NOT_MET = 1
@@ -101,8 +104,9 @@ def unwritable(path: object, error: OSError) -> Failure:
 
 def failure_of(kind: str, message: str) -> Failure:
     """Return the failure for an error that another process has reported by its class name."""
-    found = ((code, name) for error, code, name in _KINDS if error.__name__ == kind)
-    return Failure(*next(found, (UNAVAILABLE, "unavailable")), message)
+    found = (row for row in _KINDS if row[0].__name__ == kind)
+    error, code, name = next(found, (errors.Unavailable, UNAVAILABLE, "unavailable"))
+    return Failure(code, name, relayed(error, message))
 
 
 def report(error: Exception, as_json: bool) -> int:
@@ -120,12 +124,20 @@ def report(error: Exception, as_json: bool) -> int:
         click.echo(error.format_message(), err=True)
         return USAGE
     code, kind, message = _describe(error)
-    line = _MISPLACED_LOGIN.sub(r"\1***@", " ".join(message.split()))
-    print_message(line)
+    print_message(_line(error, aimed(message)))
     if as_json:
         with suppress(OutputLost):  # the error is on stderr, and its exit code matters more
-            click.echo(opening + json.dumps({"error": line, "code": kind})[1:])
+            click.echo(opening + json.dumps({"error": _line(error, message), "code": kind})[1:])
     return code
+
+
+def _line(error: Exception, message: str) -> str:
+    """Return the message of an error on one line, without the login of any URL in it."""
+    if isinstance(error, click.UsageError):
+        message = _URL_LOGIN.sub("***", message)
+    elif isinstance(error, errors.PaxoskvError):
+        message = message.replace(errors.HOW_TO_SETTLE, _ADVICE_FOR_SCRIPTS)
+    return _MISPLACED_LOGIN.sub(r"\1***@", " ".join(message.split()))
 
 
 def _report_lost(error: OutputLost) -> int:
@@ -145,14 +157,18 @@ def _describe(error: Exception) -> tuple[int, str, str]:
         message = "Missing command." if isinstance(error, NoArgsIsHelpError) else error.format_message()
         if isinstance(error, click.NoSuchOption) and error.ctx:
             hint = option_hint(error.ctx.info_name or "", error.option_name)
-            message = f"{error.message} Instead: {hint}." if hint else message + _as_argument(error.ctx)
-        message = _URL_LOGIN.sub("***", message)
-        return USAGE, "usage", f"{message} See {command} --help"
+            message = (
+                advice("{} Instead: {}.", error.message, hint)
+                if hint
+                else advice("{}{}", message, _as_argument(error.ctx))
+            )
+        return USAGE, "usage", advice("{} See {} --help", message, command)
     for kind, code, name in _KINDS:
         if isinstance(error, kind):
-            message = error.format_message() if isinstance(error, click.ClickException) else str(error)
-            message = message.replace(errors.HOW_TO_SETTLE, _ADVICE_FOR_SCRIPTS)
-            return code, name, ". ".join(filter(None, (message, *getattr(error, "__notes__", ()))))
+            message = error.format_message() if isinstance(error, click.ClickException) else message_of(error)
+            for note in filter(None, getattr(error, "__notes__", ())):
+                message = advice("{}. {}", message, note) if message else note
+            return code, name, message
     if isinstance(error, OSError) and error.filename is not None:
         return USAGE, "usage", f"cannot use {error.filename}: {error.strerror}"
     hint = f"this is a bug, please report it (set {TRACEBACK_VARIABLE}=1 for the traceback)"

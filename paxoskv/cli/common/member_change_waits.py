@@ -14,6 +14,7 @@ from paxoskv.client.admin import members
 from paxoskv.client.admin.members import PROMOTE, CopyStatus, Membership
 from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
+from paxoskv.internal.advice import advice
 
 CAUGHT_UP_SLOTS = 64
 """A learner is promoted when it is at most this many slots behind."""
@@ -40,8 +41,11 @@ async def change(
         return (await members.settled(kv))._replace(node=found.node)
     except PaxoskvError as error:
         raise _Unsettled(
-            f"the change was applied, but may not have taken effect yet ({cause_of(error)}). Keep all nodes running"
-            ' until `paxoskv member list -o json` shows "settled": true'
+            advice(
+                "the change was applied, but may not have taken effect yet ({}). Keep all nodes running"
+                ' until `paxoskv member list -o json` shows "settled": true',
+                cause_of(error),
+            )
         ) from None
 
 
@@ -73,18 +77,20 @@ def adding(node: int, removal: str) -> Iterator[None]:
 
     removal: the command that removes it.
     """
-    remedy = f"Repeat the command to continue, or remove the learner with `{removal}`"
+    remedy = advice("Repeat the command to continue, or remove the learner with `{}`", removal)
     try:
         yield
     except _Unsettled:  # The node is a voter, and a repeated `cluster add` would add one more.
         raise
     except _Stalled as error:
-        raise Unavailable(f"{error}. {remedy}") from None
+        raise Unavailable(advice("{}. {}", error, remedy)) from None
     except (Unavailable, Overloaded) as error:
-        error.args = (f"node {node} was added as a learner, but has not become a voter: {cause_of(error)}. {remedy}",)
+        error.args = (
+            advice("node {} was added as a learner, but has not become a voter: {}. {}", node, cause_of(error), remedy),
+        )
         raise
     except BaseException:
-        print_message(f"node {node} was added as a learner, and may not have become a voter. {remedy}")
+        print_message(advice("node {} was added as a learner, and may not have become a voter. {}", node, remedy))
         raise
 
 

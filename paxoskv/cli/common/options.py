@@ -10,12 +10,13 @@ import os
 import re
 import select
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any, NamedTuple, TextIO, TypeVar, get_args
 
 import click
 
+from paxoskv.cli.common import asked_cluster
 from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.output import format_value
 from paxoskv.client_config.access import PASSWORD_FILE_VARIABLE, PASSWORD_VARIABLE, PLAIN_SCHEME, Access, BadEnvironment
@@ -29,6 +30,7 @@ from paxoskv.client_config.access_fallbacks import (
 from paxoskv.client_config.choices import DEFAULT_DIRECTORY
 from paxoskv.client_config.url import split_url
 from paxoskv.errors import LoginFailed, OutcomeUnknown, TooLarge, Unavailable
+from paxoskv.internal.advice import advice
 from paxoskv.internal.durations import FORMS, parse_seconds
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
@@ -128,6 +130,10 @@ def client_options(timeout_s: float = TIMEOUT_S) -> Callable[[Callable[..., int]
             before = click.get_current_context().find_root().params
             given_s = before["timeout"] if timeout is None else timeout
             named, access = _given(endpoints, Access(ca, cert, key_file, user))
+            _remember(before)
+            if endpoints is not None:
+                asked_cluster.remember_endpoints(endpoints)
+            asked_cluster.remember_access(Access(ca or None, cert or None, key_file or None, user or None))
             completed_endpoints, access = completed(named, access, "--endpoints")
             access.check_scheme()  # at once, because the shell passes on the endpoints without their scheme
             client = ClientOptions(
@@ -137,6 +143,7 @@ def client_options(timeout_s: float = TIMEOUT_S) -> Callable[[Callable[..., int]
                 access=access,
                 is_local=named in (None, LOCAL_ENDPOINTS),
             )
+            asked_cluster.remember_completed(completed_endpoints)
             with _adding_remedy(client, could_be_stale=others.get("consistency", "stale") != "stale"):
                 return command(client=client, **others)
 
@@ -170,6 +177,19 @@ def _given(endpoints: str | None, flags: Access) -> tuple[str | None, Access]:
     return named, flags.over(access._replace(**typed))
 
 
+def _remember(params: Mapping[str, Any]) -> None:
+    """Remember the options before the verb, for advice. The shell puts its endpoints there, typed or not."""
+    if params["endpoints"] is not None and not asked_cluster.is_of_shell(params["endpoints"]):
+        asked_cluster.remember_endpoints(params["endpoints"])
+    asked_cluster.remember_access(Access(params["ca"], params["cert"], params["key_file"], params["user"]))
+
+
+def remember_unparsed(arguments: Sequence[str]) -> None:
+    """Remember the client options of a command line that has an unknown option, whose hint may advise a command."""
+    lenient = _add(click.Command(None, context_settings={"ignore_unknown_options": True}))
+    _remember(lenient.make_context(None, list(arguments), resilient_parsing=True).params)
+
+
 @contextmanager
 def _adding_remedy(client: ClientOptions, could_be_stale: bool) -> Iterator[None]:
     """Add a note to the error of a command that cannot log in, or finds no node or no quorum and names no remedy."""
@@ -182,7 +202,7 @@ def _adding_remedy(client: ClientOptions, could_be_stale: bool) -> Iterator[None
     except (Unavailable, OutcomeUnknown) as error:
         if type(error) in (Unavailable, OutcomeUnknown) and "`paxoskv " not in str(error):
             stale = ". With --consistency stale, one node answers alone, but its data may be old" * could_be_stale
-            error.add_note(client.remedy(str(error), f"Run `paxoskv doctor` to find the cause{stale}"))
+            error.add_note(client.remedy(str(error), advice("Run `paxoskv doctor` to find the cause{}", stale)))
         raise
 
 

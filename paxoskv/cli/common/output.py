@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING, Any, Protocol, TextIO
 
 import click
 
+from paxoskv.cli.common.asked_cluster import aimed
+
 if TYPE_CHECKING:  # not imported at run time, so that nodes start faster
     from paxoskv.client import Entry
 
@@ -57,7 +59,7 @@ def print_document(document: Mapping[str, Any]) -> None:
 
 def print_result(as_json: bool, document: Mapping[str, Any], text: object) -> None:
     """Print the result of a command: `document` with -o json, and otherwise `text`."""
-    click.echo(json.dumps(document) if as_json else text)
+    click.echo(json.dumps(document) if as_json else aimed(str(text)))
 
 
 def count_text(number: int, noun: str) -> str:
@@ -147,7 +149,7 @@ def print_entries(entries: Iterable[Entry], keys_only: bool = False) -> None:
 
 def print_message(message: str) -> None:
     """Print a line on stderr, after the name of the program."""
-    click.echo(escape(f"paxoskv: {message}", keep="\n\t"), err=True)
+    click.echo(escape(f"paxoskv: {aimed(message)}", keep="\n\t"), err=True)
 
 
 class OutputLost(Exception):

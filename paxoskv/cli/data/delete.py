@@ -31,6 +31,7 @@ from paxoskv.cli.common.output import (
     print_result,
 )
 from paxoskv.client import DeleteRangeResult, DeleteResult
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 
 
@@ -89,8 +90,8 @@ def delete_command(
     if several.deleted and not any(where.values()):  # In a script, this is often a variable that was not set.
         what = f"the first {several.deleted} of all keys were" if several.more else "every key was"
         get = command_line("get", revision=several.revision - 1)
-        earlier = f"Until the history is compacted, `{get}` reads the old values"
-        print_message(f"warning: KEY is empty, so {what} deleted. {earlier}")
+        earlier = advice("Until the history is compacted, `{}` reads the old values", get)
+        print_message(advice("warning: KEY is empty, so {} deleted. {}", what, earlier))
     return _print_several(client, several, previous)
 
 

@@ -11,10 +11,12 @@ from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table, time_text
+from paxoskv.cli.common.relayed_advice import relayed
 from paxoskv.client import Client
 from paxoskv.client.admin.jobs import change_job, job_names, job_reports, last_runs_of
 from paxoskv.client.recipes.wait_queue import directory
-from paxoskv.errors import BadRequest, PermissionDenied
+from paxoskv.errors import BadRequest, PermissionDenied, Refused
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import Action, NotPossible, Report
@@ -29,7 +31,7 @@ _BACKUP_OUTCOMES = {
 }
 _BACKUP_EFFECTS = {
     "pause": "only the alarm is paused: backups are still taken and old ones deleted, but failures are not reported",
-    "rerun": "this starts no backup: to take one now, run `paxoskv backup --keep-days DAYS FOLDER`",
+    "rerun": advice("this starts no backup: to take one now, run `paxoskv backup --keep-days DAYS FOLDER`"),
 }
 _BACKUP_SCHEDULE = (
     "the schedule of the backups is in whatever runs `paxoskv backup --keep-days`: the systemd unit "
@@ -77,7 +79,7 @@ def jobs_command(client: ClientOptions, action: Action | Literal["list"], name: 
         raise click.UsageError("--schedule works only with `forget`.")
     if action != "list":
         if not name:
-            raise click.UsageError(f"Name the job: `{command_line('paxoskv jobs', action, 'NAME')}`.")
+            raise click.UsageError(advice("Name the job: `{}`.", command_line("paxoskv jobs", action, "NAME")))
         return _change(client, name, action, schedule)
     found = perform(client, lambda kv: job_reports(kv, os.fsencode(name)))
     if client.as_json:
@@ -110,7 +112,7 @@ def _change(client: ClientOptions, name: str, action: Action, schedule: str | No
         try:
             await change_job(kv, os.fsencode(name), action, schedule)
         except NotPossible as error:
-            raise Failure(NOT_MET, error.code, str(error)) from None
+            raise Failure(NOT_MET, error.code, relayed(Refused, str(error))) from None
 
     perform(client, change)
     is_of_backups = os.fsencode(name) == backup_job.NAME

@@ -24,6 +24,7 @@ from paxoskv.client import Change, Client, Consistency
 from paxoskv.client.admin.key_sizes import Child, Sizes, largest_first, sizes
 from paxoskv.client.calls.base import read_mode
 from paxoskv.errors import BadRequest
+from paxoskv.internal.advice import Advice, Command
 from paxoskv.internal.command_lines import command_line
 
 consistency_option = click.option(
@@ -73,7 +74,7 @@ def ls_command(
         click.echo(format_key(child.name) + count + size)
     if start and not is_base64 and any(child.name == start + b"/" for child in result.children):
         listing = command_line("paxoskv ls", prefix + "/")
-        print_message(f"{prefix!r} is a folder. To see what is in it, add the slash: {listing}")
+        print_message(Advice(f"{prefix!r} is a folder. To see what is in it, add the slash: ", Command(listing)))
     return DONE
 
 

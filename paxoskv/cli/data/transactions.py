@@ -15,6 +15,7 @@ from paxoskv.cli.common.output import place, print_document, print_message
 from paxoskv.cli.data.txn import json_parser, results, text_parser
 from paxoskv.cli.data.txn.operation_fields import Plan
 from paxoskv.errors import BadRequest, TooLarge
+from paxoskv.internal.advice import advice
 from paxoskv.internal.text_encoding import NotText, bounded_lines, to_utf8
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
@@ -134,4 +135,4 @@ def _add(plan: Plan, section: int, line: bytes) -> None:
     except BadRequest as error:
         if not standard_input().isatty():
             raise
-        print_message(f"{error}; try again")
+        print_message(advice("{}; try again", error))

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import click
 
+from paxoskv.cli.common.asked_cluster import aimed
 from paxoskv.cli.common.failures import DONE, NOT_MET, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import escape, print_document
+from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.diagnose.status_queries import Target, directory_option, find_target, suggest_start
 from paxoskv.client import connect
 from paxoskv.client.admin import certificate_diagnosis, diagnosis, key_sizes, quota_usage
@@ -19,6 +21,7 @@ from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client.admin.diagnosis import WARNING, Problem
 from paxoskv.client.admin.jobs import job_reports
 from paxoskv.errors import PaxoskvError
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv import backup_job
@@ -50,7 +53,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     found = [*diagnosis.problems(survey), *certificate_diagnosis.own_problems(target.access, time.time())]
     if quota_usage.is_nearly_full(survey):
         largest, use = asyncio.run(_largest(target, client.timeout_s)), quota_usage.quota_use(survey)
-        found = [one._replace(remedy=f"{largest} {one.remedy}") if one.what == use else one for one in found]
+        found = [one._replace(remedy=advice("{} {}", largest, one.remedy)) if one.what == use else one for one in found]
     backups, jobs = asyncio.run(_check_jobs(target, client.timeout_s)) if survey.serves else ([], [])
     found += backups
     aim = target.layout.aim if target.layout and directory else str
@@ -60,7 +63,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
         notes = [*map(aim, _notes(survey, found) + jobs)]
         print_document({"verdict": verdict, "problems": problems, "notes": notes, **survey.document()})
     else:
-        click.echo(aim(text_of(survey, found, jobs)))
+        click.echo(text_of(survey, found, jobs, lambda sentence: aimed(aim(sentence))))
     if not survey.serves:
         suggest_start(client, survey, directory)
         return UNAVAILABLE
@@ -73,7 +76,7 @@ async def _largest(target: Target, timeout_s: float) -> str:
         async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
             found = await key_sizes.sizes(kv, b"", protocol.STALE)
     except PaxoskvError as error:
-        return f"The sizes of the folders are unknown: {error}."
+        return advice("The sizes of the folders are unknown: {}.", message_of(error))
     if found is None:
         return "The node is too old to measure its folders."
     largest = key_sizes.largest_first(found.children)[:LARGEST_SHOWN]
@@ -83,18 +86,21 @@ async def _largest(target: Target, timeout_s: float) -> str:
 
 async def _check_jobs(target: Target, timeout_s: float) -> tuple[list[Problem], list[str]]:
     """Return the problem of the scheduled backups, if any, and a note for each bad state of other jobs."""
-    notes = []
+    notes: list[str] = []
     try:
         async with connect(target.endpoints, timeout_s=timeout_s, **target.access.arguments()) as kv:
             bad = [(name, report) for name, report in await job_reports(kv, b"") if report.state in BAD_STATES]
     except PaxoskvError as error:
-        return [], [f"{_UNCHECKED}: {error}"]
+        return [], [advice("{}: {}", _UNCHECKED, message_of(error))]
     backups = [_of_backups(report) for name, report in bad if name == backup_job.NAME]
     for state in BAD_STATES:
         if names := [shown(name) for name, report in bad if report.state == state and name != backup_job.NAME]:
             more = f" and {len(names) - JOBS_SHOWN} more" if len(names) > JOBS_SHOWN else ""
-            retired = ". Remove a retired job or schedule with `paxoskv jobs forget`" if state == "overdue" else ""
-            notes.append(f"{state} jobs: {', '.join(names[:JOBS_SHOWN])}{more}. See `paxoskv jobs`{retired}")
+            retired = (
+                advice(". Remove a retired job or schedule with `paxoskv jobs forget`") if state == "overdue" else ""
+            )
+            listed = ", ".join(names[:JOBS_SHOWN]) + more
+            notes.append(advice("{} jobs: {}. See `paxoskv jobs`{}", state, listed, retired))
     return backups, notes
 
 
@@ -102,17 +108,23 @@ def _of_backups(report: Report) -> Problem:
     what = f"fail: {prose(report.error)}" if report.error else "have stopped"
     if last := report.last_success:
         what += f". The last good one was taken {(time.time() - last.started_s) / 3600:.0f} hours ago"
-    remedy = (
+    remedy = advice(
         "Read the log of the schedule, and check its login, its certificate and its volume. If you have ended the"
-        f" schedule, run `{command_line('paxoskv jobs forget', backup_job.NAME)}`."
+        " schedule, run `{}`.",
+        command_line("paxoskv jobs forget", backup_job.NAME),
     )
     return Problem(WARNING, f"The scheduled backups {what}", remedy)
 
 
-def text_of(survey: Survey, found: list[Problem], job_notes: Sequence[str] = ()) -> str:
-    """Return the verdict and key facts, followed by two lines for each problem, and the notes."""
-    problems = [f"{one.severity}: {escape(one.what)}\n    {escape(one.remedy)}" for one in found]
-    notes = [f"note: {note}" for note in (*job_notes, *_notes(survey, found))]
+def text_of(
+    survey: Survey, found: list[Problem], job_notes: Sequence[str] = (), aim: Callable[[str], str] = str
+) -> str:
+    """Return the verdict and key facts, followed by two lines for each problem, and the notes.
+
+    aim: points the commands in a remedy or a note at the cluster.
+    """
+    problems = [f"{one.severity}: {escape(one.what)}\n    {escape(aim(one.remedy))}" for one in found]
+    notes = [f"note: {aim(note)}" for note in (*job_notes, *_notes(survey, found))]
     return "\n".join([diagnosis.heading(survey, found, _has_bad_jobs(job_notes)), *problems, *notes])
 
 

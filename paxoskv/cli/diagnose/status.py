@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from paxoskv.cli.common.asked_cluster import aimed
 from paxoskv.cli.common.failures import DONE, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_document, table
@@ -40,14 +41,14 @@ def status_command(client: ClientOptions, wide: bool) -> int:
 
 
 def show(survey: Survey, as_json: bool, is_wide: bool = False, aim: Callable[[str], str] = str) -> int:
-    """Print a survey, and return the exit code. aim: points the commands in a sentence at the cluster."""
+    """Print a survey, and return the exit code. aim: points the commands in a sentence at a local cluster."""
     if as_json:
         print_document(survey.document())
     else:
         width = shutil.get_terminal_size().columns if sys.stdout.isatty() and not is_wide else sys.maxsize
         click.echo(text_of(survey, width))
         for line in _summary(survey):
-            click.echo(_wrapped(aim(line), width))
+            click.echo(_wrapped(aimed(aim(line)), width))
     return DONE if survey.serves else UNAVAILABLE
 
 

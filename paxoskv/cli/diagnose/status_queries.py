@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import click
 
+from paxoskv.cli.common import asked_cluster
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local import directory_layout as files
@@ -61,6 +62,7 @@ def find_target(client: ClientOptions, directory: Path | None) -> Target:
     """Return the local cluster in `directory`, or else the nodes at the client's endpoints. Raises: Failure."""
     if directory is not None:
         layout = files.read(directory)
+        asked_cluster.remember_local(layout.client_options)
         return Target(layout.endpoints, layout.access, layout)
     target = remote_target(client)
     return target._replace(layout=_local(target.endpoints))

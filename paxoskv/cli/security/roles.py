@@ -22,6 +22,7 @@ from paxoskv.cli.common.output import blob_field, print_document, print_message,
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.security.users import change, print_done
 from paxoskv.client.admin import users
+from paxoskv.internal.advice import advice
 from paxoskv.kv import permissions
 from paxoskv.net.protocol import prefix_end
 
@@ -85,10 +86,14 @@ def forbid_command(
     start, stop = _interval(key, is_prefix, end, is_base64)
     result = perform(client, lambda kv: users.forbid(kv, role, start, stop))
     if not result.was_revoked:
-        print_message(f"warning: {role} had no permission for these keys: check them against `paxoskv role list`")
+        print_message(
+            advice("warning: {} had no permission for these keys: check them against `paxoskv role list`", role)
+        )
         return print_done(client, f"{role} has no access to these keys, so nothing has changed")
     if result.has_others:
-        return print_done(client, f"permission revoked, but {role} has others for some of these keys: see `role list`")
+        return print_done(
+            client, advice("permission revoked, but {} has others for some of these keys: see `role list`", role)
+        )
     return print_done(client, f"permission revoked from {role}")
 
 

@@ -8,6 +8,7 @@ import sys
 
 import click
 
+from paxoskv.cli.common.asked_cluster import aimed
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import ClientOptions, client_options
@@ -18,6 +19,7 @@ from paxoskv.client.admin import users
 from paxoskv.client_config.access import PASSWORD_VARIABLE
 from paxoskv.client_config.access_fallbacks import forget, remember
 from paxoskv.errors import LoginFailed
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import permissions
 from paxoskv.kv.permissions import Action
@@ -70,7 +72,7 @@ def password_command(client: ClientOptions, name: str | None, keep_old: bool, dr
     done = f"the password of {user} was changed"
     if keep_old:
         drop = command_line("paxoskv user password", user, drop_old=True)
-        done = f"{user} has a new password, and the old one stays valid until `{drop}`"
+        done = advice("{} has a new password, and the old one stays valid until `{}`", user, drop)
     elif drop_old:
         done = f"only the newest password of {user} is valid"
     return change(client, done, (permissions.SET_PASSWORD, user, verifier, kept))
@@ -186,7 +188,7 @@ def change(client: ClientOptions, text: str, *actions: Action) -> int:
 
 def print_done(client: ClientOptions, text: str) -> int:
     """Print the result of a change."""
-    print_result(client.as_json, {"done": text}, escape(text))
+    print_result(client.as_json, {"done": text}, escape(aimed(text)))
     return DONE
 
 

@@ -21,11 +21,13 @@ from paxoskv.cli.common.failures import BUG, DENIED, DONE, UNAVAILABLE, Failure,
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import count_text, print_message, print_result
 from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.verification.bench_operations import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Keys
 from paxoskv.cli.verification.bench_worker import Job, job_line
 from paxoskv.client import Client, Lease, ops
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
+from paxoskv.internal.advice import advice
 from paxoskv.internal.histogram import Histogram
 from paxoskv.internal.python_command import module_command
 
@@ -157,10 +159,12 @@ def _finish(client: ClientOptions, document: dict[str, Any], clean: bool) -> int
         counts = perform(client, lambda kv: _leftovers(kv, clean))
     except PaxoskvError as error:  # the measurement must not be lost
         print_result(client.as_json, {**document, "keys_left": None, "keys_deleted": None}, _text(document))
-        print_message(f"keys may be left under bench/, and `paxoskv bench --clean` deletes them: {error}")
+        print_message(
+            advice("keys may be left under bench/, and `paxoskv bench --clean` deletes them: {}", message_of(error))
+        )
         code = failure_of(type(error).__name__, "").code if clean else DONE
     else:
-        print_result(client.as_json, document | counts, f"{_text(document)}\n{_leftovers_text(counts)}")
+        print_result(client.as_json, document | counts, advice("{}\n{}", _text(document), _leftovers_text(counts)))
         code = DONE
     if not document["ops"]:
         kinds = ", ".join(document["error_kinds"])
@@ -182,7 +186,9 @@ async def _leftovers(kv: Client, clean: bool) -> dict[str, int]:
 
 def _leftovers_text(counts: dict[str, int]) -> str:
     if counts["keys_left"]:
-        return f"{count_text(counts['keys_left'], 'key')} left under bench/: `paxoskv bench --clean` deletes them"
+        return advice(
+            "{} left under bench/: `paxoskv bench --clean` deletes them", count_text(counts["keys_left"], "key")
+        )
     return f"{count_text(counts['keys_deleted'], 'key')} deleted" if counts["keys_deleted"] else "no keys left"
 
 

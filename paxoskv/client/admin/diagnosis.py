@@ -31,6 +31,7 @@ from paxoskv.client.admin.member_diagnosis import (
 )
 from paxoskv.client.admin.quota_usage import quota_use
 from paxoskv.client.admin.suggested_commands import Row, named, with_restart
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv.operations import LARGE_STORE
@@ -118,7 +119,7 @@ def pair_of_voters(survey: Survey) -> str | None:
     """Return a note for a cluster of two voters, which looks replicated and stops with either of them."""
     if len(survey.voters) != 2:
         return None
-    return "a cluster of two voters survives no failure. Add a third with `paxoskv member add HOST:PORT`"
+    return advice("a cluster of two voters survives no failure. Add a third with `paxoskv member add HOST:PORT`")
 
 
 def _different_lists(survey: Survey) -> Iterator[Problem]:
@@ -179,7 +180,7 @@ def _different(survey: Survey) -> Iterator[Problem]:
             continue
         other = first.setdefault((row.get("cluster"), row["applied_slot"]), row)
         if other["digest"] != row["digest"] and not (_is_apart(other, row) or _is_apart(row, other)):
-            remedy = (
+            remedy = advice(
                 "One of them must not be trusted. Keep both directories, and report it with `paxoskv sysdump FILE`."
             )
             what = f"Nodes {other['node']} and {row['node']} hold different states"
@@ -212,9 +213,10 @@ def _limits(survey: Survey) -> Iterator[Problem]:
                 remedy = with_restart(survey, [node], f"Raise the setting {name} of node {node}")
                 yield Problem(WARNING, f"{what} on node {node}", remedy, (node,))
             else:
-                finish = " Or lift the default with `paxoskv upgrade finish`." if survey.lacks(LARGE_STORE) else ""
-                command = command_line("paxoskv limit set", name, "NUMBER")
-                yield Problem(WARNING, what, f"Raise it with `{command}`.{finish}")
+                remedy = advice("Raise it with `{}`.", command_line("paxoskv limit set", name, "NUMBER"))
+                if survey.lacks(LARGE_STORE):
+                    remedy = advice("{} Or lift the default with `paxoskv upgrade finish`.", remedy)
+                yield Problem(WARNING, what, remedy)
 
 
 def versions(survey: Survey) -> str | None:
@@ -241,7 +243,7 @@ def rollback(survey: Survey) -> str | None:
     if not any(row.get("missing_features", True) for row in survey.newest):
         return f"{opening} possible, and there is nothing to finish"
     gains = "strict expiry and the larger limits" if survey.lacks(LARGE_STORE) else "the new features"
-    return f"{opening} possible. To turn on {gains}, run `paxoskv upgrade finish`"
+    return advice("{} possible. To turn on {}, run `paxoskv upgrade finish`", opening, gains)
 
 
 def _older(survey: Survey) -> list[int]:
@@ -257,7 +259,7 @@ def _shut_out(survey: Survey) -> Iterator[Problem]:
         older = before_0_4 if is_finished else []
     if survey.newest and older:
         what = f"The cluster needs a newer release, so the members refuse {named(older)}"
-        remedy = f"No data is lost. {with_restart(survey, older, f'Upgrade {named(older)}')}"
+        remedy = advice("No data is lost. {}", with_restart(survey, older, f"Upgrade {named(older)}"))
         yield Problem(ERROR, what, remedy, tuple(older))
 
 
@@ -295,7 +297,7 @@ def _slow_disks(survey: Survey) -> Iterator[Problem]:
         if isinstance(sync_ms, int | float) and sync_ms > SLOW_SYNC_MS and row["node"] not in (None, *survey.disabled):
             what = f"The disk of node {row['node']} is slow: {which} takes {sync_ms:.0f} ms or more"
             move = with_restart(survey, numbers(row), "Otherwise give the node a dedicated disk with fast syncs")
-            remedy = f"Writes wait for the disk. Find out what else uses it: `pidstat -d 1`. {move}"
+            remedy = advice("Writes wait for the disk. Find out what else uses it: `pidstat -d 1`. {}", move)
             yield Problem(WARNING, what, remedy, numbers(row))
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from paxoskv.client.admin.cluster_status import MISMATCH, REFUSED, STRANGER, VOTER, Survey
 from paxoskv.client.admin.members import Member
 from paxoskv.client.admin.suggested_commands import Row, how_to, local, probe
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.net.addresses import is_name, split_address
@@ -99,18 +100,18 @@ def no_service(survey: Survey) -> Iterator[Problem]:
     if is_unknown(survey) and any(row.get("unreachable") == MISMATCH for row in survey.rows):
         what = f"Only {there} of {members} members accept our connection; others are running but the handshake fails"
         yield Problem(
-            ERROR, what, "The cluster may be healthy. Fix the connections below, and repeat `paxoskv doctor`."
+            ERROR, what, advice("The cluster may be healthy. Fix the connections below, and repeat `paxoskv doctor`.")
         )
     elif is_unknown(survey):
         what = "No node answers, so the members and their health are unknown"
-        remedy = "Start the nodes, or name the right ones: `paxoskv doctor --endpoints HOST:PORT`."
+        remedy: str = advice("Start the nodes, or name the right ones: `paxoskv doctor --endpoints HOST:PORT`.")
         if any(map(_has_no_address, survey.rows)):
             remedy = "The cluster may be healthy. Check the host names and the name server, as described below."
         yield Problem(ERROR, what, remedy)
     elif there < survey.needed:
         what = f"Only {there} of {members} members answer, but a quorum needs {survey.needed}"
-        remedy = "Start the other nodes. No acknowledged write is lost in the meantime."
-        yield Problem(ERROR, what, f"{remedy} If they are gone for good, see `paxoskv recover --help`.")
+        start = "Start the other nodes. No acknowledged write is lost in the meantime."
+        yield Problem(ERROR, what, f"{start} If they are gone for good, see `paxoskv recover --help`.")
     elif survey.stuck_leader is not None:
         remedy = "Repair the nodes that are named below."
         if survey.disabled == {survey.stuck_leader} and survey.stuck_leader not in _hindered(survey):
@@ -120,7 +121,7 @@ def no_service(survey: Survey) -> Iterator[Problem]:
         yield Problem(ERROR, "Enough members are running, but there is no leader", _election(survey, there, members))
     else:
         what = f"Node {survey.leader} leads, but too few members are healthy: a quorum needs {survey.needed}"
-        yield Problem(ERROR, what, "Repair the unhealthy nodes. `paxoskv status --wide` shows their states.")
+        yield Problem(ERROR, what, advice("Repair the unhealthy nodes. `paxoskv status --wide` shows their states."))
 
 
 def _election(survey: Survey, running: int, voters: int) -> str:
@@ -238,19 +239,22 @@ def _about(survey: Survey, member: Member, row: Row | None) -> Problem | None:
         )
         if _has_no_address(row):
             remedy = f"The other members can reach it. {_lookup(row)}"
-        return Problem(WARNING, what, f"{remedy} ({row['error']})", (member.node,))
+        return Problem(WARNING, what, advice("{} ({})", remedy, row["error"]), (member.node,))
     assert survey.witness is not None, "somebody tells who the members are"
     if not survey.reaches(member) and _hindered(survey).isdisjoint((member.node, survey.witness["node"])):
         what = f"Node {member.node} is running, but the other members cannot reach it"
         move = command_line("paxoskv member move", f"{member.node}=HOST:PORT")
-        remedy = (
-            f"They connect to {member.address}. Check that node {member.node} listens for peers there, and that no"
-            f" firewall blocks it: `{probe(member.address)}`. If it has moved, run"
-            f" `{move}`."
+        remedy = advice(
+            "They connect to {}. Check that node {} listens for peers there, and that no firewall blocks it: `{}`."
+            " If it has moved, run `{}`.",
+            member.address,
+            member.node,
+            probe(member.address),
+            move,
         )
         if _is_port_open(survey, member.node):
             remedy = f"They are connected to {member.address}, but get no answers in time. {_BAD_LINK}"
-        return Problem(severity, what, remedy + _rest(survey, member), (member.node,))
+        return Problem(severity, what, advice("{}{}", remedy, _rest(survey, member)), (member.node,))
     return None
 
 
@@ -258,7 +262,7 @@ def _silent(survey: Survey, row: Row, member: Member | None = None) -> Problem:
     """Return the problem of a node that does not answer."""
     severity = WARNING if survey.serves or (member is not None and member.part != VOTER) else ERROR
     what = "is in quarantine" if row.get("quarantined") else "does not answer"
-    remedy = f"{_revival(survey, row)}{_rest(survey, member)} ({row['error']})"
+    remedy = advice("{}{} ({})", _revival(survey, row), _rest(survey, member), row["error"])
     return Problem(severity, f"{name_of(row)} {what}", remedy, numbers(row))
 
 
@@ -278,7 +282,7 @@ def _revival(survey: Survey, row: Row) -> str:
     """Return the remedy for a node that does not answer."""
     if row.get("quarantined"):
         replace = local(survey, "replace", row) or command_line("paxoskv member replace", row["node"], "HOST:PORT")
-        return f"Its files are older than its peers remember. Put the original files back, or run `{replace}`."
+        return advice("Its files are older than its peers remember. Put the original files back, or run `{}`.", replace)
     if row.get("process") == "paused":
         return f"Its process is paused: `{local(survey, 'resume', row)}`."
     if row.get("process") == "down":
@@ -340,9 +344,10 @@ def _behind(survey: Survey) -> Iterator[Problem]:
         member = members.get(row["node"])
         reported = 0 if member is None or member.behind is None else member.behind
         if (missing := max(newest_slot - row["applied_slot"], reported)) > BEHIND_SLOTS or reported > SYNCED_SLOTS:
-            remedy = (
+            remedy = advice(
                 "It catches up by itself. If `paxoskv top` shows that the gap grows, its disk or its link is too"
-                f" slow.{_rest(survey, member)}"
+                " slow.{}",
+                _rest(survey, member),
             )
             yield Problem(WARNING, f"{name_of(row)} is {missing:,} slots behind", remedy, numbers(row))
 
@@ -378,13 +383,14 @@ def _nowhere(survey: Survey, lost: list[Row]) -> Iterator[Problem]:
         elif _has_no_address(row):
             what = f"The address of {row['endpoint']} is unknown"
         other = f" It may be an alias for the endpoint of node {away[0].node}." if away else ""
-        remedy = (
+        remedy = advice(
             "Correct the list of endpoints: this one is mistyped, or its node has moved or was removed."
-            f" `paxoskv member list` shows the right ones.{other}"
+            " `paxoskv member list` shows the right ones.{}",
+            other,
         )
         if _has_no_address(row):
-            remedy = f"{_lookup(row)} `paxoskv member list` shows the endpoints of the members."
-        yield Problem(WARNING, what, f"{remedy} ({row['error']})")
+            remedy = advice("{} `paxoskv member list` shows the endpoints of the members.", _lookup(row))
+        yield Problem(WARNING, what, advice("{} ({})", remedy, row["error"]))
 
 
 def _gaps(survey: Survey, reported: set[int]) -> Iterator[Problem]:

@@ -7,11 +7,14 @@ from collections.abc import Iterator
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client.admin.member_diagnosis import ERROR, WARNING, Problem, answers
 from paxoskv.client.admin.suggested_commands import Row, named, with_restart
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.operations import SET_QUOTA
 from paxoskv.kv.quota_usage import WARNING_SHARE, megabytes
 
-_DELETE = "Find the large folders with `paxoskv ls --by-size`, and remove one with `paxoskv delete --prefix FOLDER/`."
+_DELETE = advice(
+    "Find the large folders with `paxoskv ls --by-size`, and remove one with `paxoskv delete --prefix FOLDER/`."
+)
 _MB = 1_000_000
 
 
@@ -73,16 +76,17 @@ def problems(survey: Survey) -> Iterator[Problem]:
         return
     if short := _short_of_memory(row):
         step = f"The memory of {named(short)} may have gaps, as after a large delete, which a restart closes"
-        yield Problem(ERROR, str(quota_use(survey)), f"{with_restart(survey, short, step)} {_DELETE}", tuple(short))
+        remedy = advice("{} {}", with_restart(survey, short, step), _DELETE)
+        yield Problem(ERROR, str(quota_use(survey)), remedy, tuple(short))
     elif is_nearly_full(survey):
-        remedy = f"{_DELETE} {_more_room(survey, row['quota_bytes'])}"
+        remedy = advice("{} {}", _DELETE, _more_room(survey, row["quota_bytes"]))
         yield Problem(ERROR if is_full(survey) else WARNING, str(quota_use(survey)), remedy)
     set_bytes = reported if type(reported := row.get("quota_set_bytes")) is int else row["quota_bytes"]
     small = {node: size for node, size in capacities(survey).items() if size is not None and size < set_bytes}
     if small and row.get("quota_is_set") is True:
         what = f"The quota of {megabytes(set_bytes)} is more than the memory of {named(small)} holds"
-        lower = f"Lower it with `{_set_quota(min(small.values()))}`."
-        remedy = f"{lower} {with_restart(survey, small, f'Or give {named(small)} more memory')}"
+        enlarge = with_restart(survey, small, f"Or give {named(small)} more memory")
+        remedy = advice("Lower it with `{}`. {}", _set_quota(min(small.values())), enlarge)
         yield Problem(WARNING, what, remedy, tuple(small))
 
 
@@ -99,12 +103,14 @@ def _more_room(survey: Survey, quota_bytes: int) -> str:
     if small or has_older or not known:
         nodes = small or list(sizes) or [row["node"] for row in survey.rows if row["node"]]
         what = "more memory" if small else "more memory or a higher quota_bytes"
-        return f"A higher quota needs more memory. {with_restart(survey, nodes, f'Give {named(nodes)} {what}')}"
+        return advice(
+            "A higher quota needs more memory. {}", with_restart(survey, nodes, f"Give {named(nodes)} {what}")
+        )
     command = _set_quota(min(2 * quota_bytes, *known.values()))
     unknown = [node for node in sizes if node not in known]
     caveat = f" Check first that {named(unknown)} will have the memory for it." if unknown else ""
     caveat += " That rules out a rollback to 0.3.0." if survey.lacks(SET_QUOTA) else ""
-    return f"Or raise the quota, which needs no restart: `{command}`.{caveat}"
+    return advice("Or raise the quota, which needs no restart: `{}`.{}", command, caveat)
 
 
 def _short_of_memory(row: Row) -> list[int]:

@@ -7,6 +7,7 @@ from pathlib import PurePath
 from typing import Any, Literal
 
 from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.launch_method import SERVE, SYSTEMD
 
@@ -64,18 +65,22 @@ def with_restart(survey: Survey, nodes: Iterable[int], step: str) -> str:
     first = nodes[0]
     if _is_spare(survey, first):
         row = next((row for row in survey.rows if row["node"] == first), {"node": first, "role": None})
-        again = "Run `paxoskv doctor` again before you restart another."  # other problems may name other nodes
-        return f"{step}. Node {first} can be restarted now: {how_to(survey, 'restart', row)}. {again}"
+        again = advice("Run `paxoskv doctor` again before you restart another.")  # other problems may name other nodes
+        return advice("{}. Node {} can be restarted now: {}. {}", step, first, how_to(survey, "restart", row), again)
     if _could_spare_one(survey):
         missing = _missing(survey)
         repair = f"bring back {named(missing)}" if missing else "resolve the other problems"
-        return (
-            f"First {repair}, because a restart of {named(nodes)} would stop the cluster now. Then run"
-            f" `paxoskv doctor` again for this step: {step[0].lower()}{step[1:]}."
+        return advice(
+            "First {}, because a restart of {} would stop the cluster now. Then run"
+            " `paxoskv doctor` again for this step: {}.",
+            repair,
+            named(nodes),
+            step[0].lower() + step[1:],
         )
-    return (
-        f"{step}. That needs a restart, and this cluster stops while any voter is down. To avoid that, first add voters"
-        " until there are three: `paxoskv member add HOST:PORT`."
+    return advice(
+        "{}. That needs a restart, and this cluster stops while any voter is down. To avoid that, first add voters"
+        " until there are three: `paxoskv member add HOST:PORT`.",
+        step,
     )
 
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from paxoskv.client.calls.base import Calls
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import PaxoskvError, PermissionDenied, Refused
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.kv import commands, permissions
@@ -60,7 +61,7 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
     match action:
         case permissions.SET_PASSWORD, user, verifier, keeps_old, *_ if verifier and keeps_old:
             drop = command_line("paxoskv user password", user, drop_old=True)
-            return f"no role allows that, or {user} already has two passwords: run `{drop}` first"
+            return advice("no role allows that, or {} already has two passwords: run `{}` first", user, drop)
     try:
         now = await known(kv)
     except PaxoskvError:
@@ -74,7 +75,7 @@ async def _why_denied(kv: Calls, action: Action) -> str | None:
             " administrator"
         )
     if action[0] == permissions.ENFORCE:
-        return (
+        return advice(
             "to prevent a lockout, only a logged-in administrator can enforce permissions: run `paxoskv user grant"
             " NAME admin`, then `paxoskv --user NAME user enforce on`"
         )
@@ -123,7 +124,7 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> ForbidResult
         raise Refused(f"the role {shown(role)} always has access to all keys: revoke it from its users instead")
     grants = (await known(kv)).roles.get(role)
     if grants is None:
-        raise Refused(f"there is no role {shown(role)}, so nothing has changed: `paxoskv role list` shows all")
+        raise Refused(advice("there is no role {}, so nothing has changed: `paxoskv role list` shows all", shown(role)))
     others = [grant for grant in grants if (grant.start, grant.end) != (start, end)]
     has_others = any((not end or first < end) and (not last or start < last) for first, last, _ in others)
     has_entry = len(others) < len(grants)
@@ -131,8 +132,11 @@ async def forbid(kv: Calls, role: str, start: bytes, end: bytes) -> ForbidResult
         await govern(kv, (permissions.ALLOW, role, start, end, 0))
     elif has_others:
         raise Refused(
-            f"the role {shown(role)} keeps its access, because it has no entry for exactly these keys, so nothing has"
-            " changed: `paxoskv role list` shows its entries. Use --prefix for a prefix entry"
+            advice(
+                "the role {} keeps its access, because it has no entry for exactly these keys, so nothing has"
+                " changed: `paxoskv role list` shows its entries. Use --prefix for a prefix entry",
+                shown(role),
+            )
         )
     return ForbidResult(was_revoked=has_entry, has_others=has_others)
 

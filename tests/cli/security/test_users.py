@@ -170,7 +170,7 @@ def test_without_a_password_every_command_asks_for_a_login(call: Call, endpoints
     """A script tries again after 3, and looks for a mistake of its own after 2."""
     outcome = call(*line.split(), "--user", "ana", "--endpoints", endpoints)
     assert outcome.code == 77
-    assert "ana must log in: run `paxoskv login`" in outcome.err
+    assert f"ana must log in: run `paxoskv --endpoints {endpoints} --user ana login`" in outcome.err
 
 
 @pytest.mark.parametrize("password", ["short", "x" * 1025, "pxt1.correct-horse", "correct-\udcff"])

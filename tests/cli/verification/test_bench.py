@@ -109,7 +109,7 @@ async def test_gets_find_values(shell: Shell) -> None:
 async def test_the_keys_that_are_left_are_counted_and_only_they_are_cleaned(shell: Shell) -> None:
     shell.seed({b"bench/%08d" % number: b"" for number in range(150)} | {b"bench/007": b"mine"})
     outcome = await shell("bench", "--op", "put", "--clients", "1", *SHORT[:-2])
-    assert b"150 keys left under bench/: `paxoskv bench --clean`" in outcome.out
+    assert f"150 keys left under bench/: `paxoskv --endpoints {shell.endpoints} bench --clean`" in outcome.out.decode()
     assert "Missing option '--op'" in (await shell("bench", "--clean", "--keys", "5")).err
     assert (await shell("bench", "--clean")).out == b"150 keys deleted\n"
     document = (await shell("bench", "--op", "get", "--clients", "1", "--clean", *SHORT)).document

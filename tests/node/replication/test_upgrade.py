@@ -49,7 +49,7 @@ async def test_an_upgraded_cluster_can_roll_back_until_the_upgrade_is_finished(u
         assert "without --dry-run" in await say("upgrade", "finish", "--dry-run")
         await kv.put("plain", "")
         assert (await node.status())["can_downgrade"]
-        assert "run `paxoskv upgrade finish`" in await say("doctor")
+        assert f"run `paxoskv --endpoints {upgraded.listen_client} upgrade finish`" in await say("doctor")
         for is_changed in (True, False):
             document = json.loads(await say("upgrade", "finish", "-o", "json"))
             asked = {"release": paxoskv.__version__, "not_asked": []}

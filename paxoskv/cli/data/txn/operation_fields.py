@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, get_args
 
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
+from paxoskv.internal.advice import advice
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,4 +150,4 @@ def located(place: str) -> Iterator[None]:
     try:
         yield
     except BadRequest as error:
-        raise type(error)(f"{place}: {error}") from None
+        raise type(error)(advice("{}: {}", place, error)) from None

@@ -15,6 +15,7 @@ from paxoskv.cli.data.txn import operation_fields
 from paxoskv.cli.data.txn.operation_fields import Plan, TxnStep
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
+from paxoskv.internal.advice import advice
 from paxoskv.internal.durations import parse_seconds
 from paxoskv.internal.text_encoding import check_quotes
 from paxoskv.internal.untrusted_input import shown
@@ -61,7 +62,7 @@ RANGE_END = "range_end"
 """The second argument of get and del."""
 
 _RENAMED = {"prev_kv": "previous", "ignore_lease": "keep_lease", "count_only": "count"}
-_UNSUPPORTED = {"ignore_value": "use `paxoskv lease attach`", "rev": "use `paxoskv get --revision`"}
+_UNSUPPORTED = {"ignore_value": advice("use `paxoskv lease attach`"), "rev": advice("use `paxoskv get --revision`")}
 _ORDERS = {b"ascend": False, b"descend": True}
 _TARGETS = {b"create": b"created", b"modify": b"modified"}
 
@@ -342,7 +343,7 @@ def translated(op: str, given: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     """Return our operation and its arguments for one of `OPTIONS`. Raises: BadRequest."""
     for name, remedy in _UNSUPPORTED.items():
         if given.pop(name, None):
-            raise BadRequest(f"--{name.replace('_', '-')} is not possible in a transaction: {remedy}")
+            raise BadRequest(advice("--{} is not possible in a transaction: {}", name.replace("_", "-"), remedy))
     ours = {_RENAMED.get(name, name): value for name, value in given.items() if name not in _WITHOUT_EFFECT}
     if op == "put":
         return op, ours
