@@ -1,16 +1,20 @@
-"""A node checks a repeated wrong password only once, and its answers show nothing of that."""
+"""A node checks a repeated wrong password only once, and its answers show nothing of that.
+
+A full queue of logins does not let anybody guess faster.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import time
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
 from paxoskv.kv import permissions
 from paxoskv.net import passwords, protocol
-from paxoskv.node.access import logins
+from paxoskv.node.access import guess_throttle, logins
 from paxoskv.node.request_types import Refusal, result_of
 from tests.node.live import LiveNode
 
@@ -87,3 +91,78 @@ async def test_a_node_forgets_the_oldest_wrong_password_first(node, checked, mon
         await status(node, "ana", password)
     assert checked == list("abca")
     assert not node.api.logins._checking
+
+
+@pytest.fixture
+async def crowded(node, monkeypatch):
+    """A node with a full queue, which knows the passwords of `ana` and `bob`. `pass_pause` lets a pause go by."""
+    await set_password(node, "bob", "right")
+    assert [await status(node, user, "right") for user in ("ana", "bob")] == [protocol.OK] * 2
+    assert await status(node, "ana", "dropped") == protocol.DENIED
+    clock = SimpleNamespace(now_s=0.0)
+    monkeypatch.setattr(logins, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
+    monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 3600)
+    for _ in range(logins.WAITING_MAX):
+        node.api.logins.log_in("", "nobody", "wrong", lambda _: None)
+
+    def pass_pause():
+        clock.now_s += guess_throttle.PAUSE_S
+
+    node.pass_pause = pass_pause
+    yield node
+    await node.api.logins.close()
+
+
+async def test_after_a_guess_the_right_password_is_refused_like_a_wrong_one_until_the_pause_ends(crowded):
+    for guess in "abc":
+        assert await status(crowded, "ana", guess) == protocol.OVERLOADED
+        assert await status(crowded, "ana", "right") == protocol.OVERLOADED
+        crowded.pass_pause()
+        assert await status(crowded, "ana", "right") == protocol.OK
+
+
+async def test_guesses_do_not_affect_another_user_or_a_token(crowded):
+    login = await result_of(partial(crowded.api.logins.log_in, "", "ana", "right"))
+    for number in range(2 * logins.REFUSED_MAX):
+        await status(crowded, "ana", f"guess {number}")
+        await status(crowded, f"name {number}", "guess")
+    assert await status(crowded, "bob", "right") == protocol.OK
+    assert await status(crowded, "ana", login.token) == protocol.OK
+
+
+async def test_a_password_that_was_found_wrong_is_no_guess(crowded):
+    assert await status(crowded, "ana", "dropped") == protocol.OVERLOADED
+    assert await status(crowded, "ana", "right") == protocol.OK
+
+
+async def test_an_old_password_that_never_gets_into_the_queue_counts_once(crowded):
+    await status(crowded, "bob", "old")
+    crowded.pass_pause()
+    assert await status(crowded, "bob", "old") == protocol.OVERLOADED
+    assert await status(crowded, "bob", "right") == protocol.OK
+
+
+async def test_a_guess_that_was_sent_during_a_pause_is_still_new_after_it(crowded):
+    for guess in "ab":
+        await status(crowded, "ana", guess)
+    crowded.pass_pause()
+    await status(crowded, "ana", "b")
+    assert await status(crowded, "ana", "right") == protocol.OVERLOADED
+
+
+async def test_guesses_get_the_same_answers_whether_or_not_the_user_exists(crowded):
+    answers = []
+    for user in ("ana", "stranger"):
+        for guess in "aba":
+            crowded.api.logins.log_in("", user, guess, answers.append)
+    assert len(answers) == 6
+    assert len({(one.status, one.message, one.retry_after_ms) for one in answers}) == 1
+
+
+def test_the_memory_for_guesses_is_bounded_by_the_users_that_exist():
+    throttle = guess_throttle.GuessThrottle()
+    for number in range(100):
+        for user in ("ana", f"stranger {number}", f"removed {number}"):
+            throttle.count(user, b"%d" % number, number, {"ana", f"removed {number}"})
+    assert len(throttle._by_user) <= 4
+    assert len(throttle._by_user["ana"].digests) == guess_throttle.REMEMBERED_MAX
