@@ -13,12 +13,14 @@ import json
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from functools import partial
+from itertools import chain, count
 from typing import IO, Any, Protocol
 
 UTF_8 = ("utf-8", "utf-8-sig")
 LINE_BYTES_MAX = 256 << 20
+_CHUNK_BYTES = 64 << 10
 TYPOGRAPHIC_QUOTES = "“”„‟‘‚‛«»"
 """The characters that editors substitute for " and '. The character ’ is omitted, because it is usually an apostrophe.
 """
@@ -57,47 +59,74 @@ def utf8_lines(file: Readable) -> Iterator[bytes]:
     Raises: NotText.
     """
     first = file.readline()
+    if _is_wide(first):
+        yield from io.BytesIO(to_utf8(first + file.read()))
+    else:
+        yield from _lines_from(first, file.readline)
+
+
+def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
+    """Like `utf8_lines`, for a file that may be huge or endless. Raises: NotText, also for a line that never ends."""
+    numbers = count(1)
+
+    def readline() -> bytes:
+        line = file.readline(LINE_BYTES_MAX + 1)
+        _check_length(len(line), next(numbers))
+        return line
+
+    first = readline()
+    yield from _converted_lines(first, file) if _is_wide(first) else _lines_from(first, readline)
+
+
+def _is_wide(first: bytes) -> bool:
+    """Whether more UTF-16 or UTF-32 may follow this line. Terminals send UTF-8, so nobody is typing such a file."""
+    return first.endswith(b"\n") and json.detect_encoding(first) not in UTF_8
+
+
+def _lines_from(first: bytes, readline: Callable[[], bytes]) -> Iterator[bytes]:
+    """Yield the lines of a file that is in UTF-8, or that ends with `first`. Raises: NotText."""
     if not first.endswith(b"\n"):  # end of input: reading again would block on a terminal
         yield from io.BytesIO(to_utf8(first))
-        return
-    if json.detect_encoding(first) not in UTF_8:  # terminals send UTF-8, so this file is complete
-        yield from io.BytesIO(to_utf8(first + file.read()))
         return
     line, number = first.removeprefix(codecs.BOM_UTF8), 1
     while line:
         _check(line, number)
         yield line
-        line, number = file.readline() if line.endswith(b"\n") else b"", number + 1
+        line, number = readline() if line.endswith(b"\n") else b"", number + 1
 
 
-def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
-    """Like `utf8_lines`, for a file that may be huge or endless. Raises: NotText, also for a line that never ends."""
-    return utf8_lines(_Bounded(file))
+def _converted_lines(first: bytes, file: IO[bytes]) -> Iterator[bytes]:
+    """Yield the lines of a file in UTF-16 or UTF-32 that begins with `first`, up to any damage. Raises: NotText."""
+    encoding = json.detect_encoding(first)
+    line, number = bytearray(), 1
+    try:
+        for text in _decoded_chunks(first, file, encoding):
+            for piece in io.BytesIO(text.encode()):
+                line += piece
+                _check_length(len(line), number)
+                if line.endswith(b"\n"):
+                    yield bytes(line)
+                    line, number = bytearray(), number + 1
+    except UnicodeDecodeError as error:
+        raise _damaged(encoding, error, number) from None
+    yield from io.BytesIO(line if number > 1 else line.replace(b"\r", b"\n"))  # classic Mac OS line endings
 
 
-class _Bounded:
-    """A file of any size, whose lines are limited to LINE_BYTES_MAX."""
+def _decoded_chunks(first: bytes, file: IO[bytes], encoding: str) -> Iterator[str]:
+    """Yield all text that precedes any damage. Raises: UnicodeDecodeError."""
+    decode = codecs.getincrementaldecoder(encoding)().decode
+    try:
+        yield from map(decode, chain([first], iter(partial(file.read, _CHUNK_BYTES), b"")))
+        yield decode(b"", True)
+    except UnicodeDecodeError as error:
+        yield error.object[: error.start].decode(error.encoding)
+        raise
 
-    def __init__(self, file: IO[bytes]) -> None:
-        self._file = file
-        self._last, self._number = b"", 0
 
-    def readline(self) -> bytes:
-        self._last, self._number = self._file.readline(LINE_BYTES_MAX + 1), self._number + 1
-        if len(self._last) > LINE_BYTES_MAX:
-            problem = f"more than {LINE_BYTES_MAX >> 20} MiB would have to be read at once"
-            remedy = "check that this is the right file, and that it has lines in UTF-8"
-            raise NotText(f"{problem}: {remedy}", self._number)
-        return self._last
-
-    def read(self) -> bytes:
-        """Return what follows the first line, but stop where a binary file that began like UTF-16 proves invalid."""
-        decode, rest = codecs.getincrementaldecoder(json.detect_encoding(self._last))().decode, io.BytesIO()
-        with suppress(UnicodeError):  # `to_utf8` reports it
-            while self._last:
-                decode(self._last)
-                rest.write(self.readline())
-        return rest.getvalue()
+def _check_length(size_bytes: int, line: int) -> None:
+    if size_bytes > LINE_BYTES_MAX:
+        problem = f"more than {LINE_BYTES_MAX >> 20} MiB would have to be read at once"
+        raise NotText(f"{problem}: check that this is the right file, and that it has lines in UTF-8", line)
 
 
 def check_quotes(word: str) -> None:
@@ -157,11 +186,12 @@ def _decoded(data: bytes, encoding: str) -> str:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
         line = data[: error.start].decode(encoding, errors="replace").count("\n") + 1
-        problem = (
-            f"the file starts as {encoding.upper()} but is invalid here ({error.reason}): it may be truncated or"
-            " damaged"
-        )
-        raise NotText(problem, line) from None
+        raise _damaged(encoding, error, line) from None
+
+
+def _damaged(encoding: str, error: UnicodeDecodeError, line: int) -> NotText:
+    problem = f"the file starts as {encoding.upper()} but is invalid here ({error.reason})"
+    return NotText(f"{problem}: it may be truncated or damaged", line)
 
 
 def _check(text: bytes, line: int = 1) -> None:

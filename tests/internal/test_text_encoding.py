@@ -6,6 +6,7 @@ import io
 import os
 import re
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from hypothesis import given, strategies as st
@@ -113,7 +114,34 @@ def test_the_bound_is_for_a_line_and_not_for_the_file(monkeypatch: pytest.Monkey
 
 
 def test_a_binary_file_that_begins_like_utf_16_is_not_read_to_its_end() -> None:
-    file = io.BytesIO(b"\0a\0\n" + b"\xdc\0\0\n" * 1000)
+    file = io.BytesIO(b"\0a\0\n" + b"\xdc\0\0\n" * 100_000)
     with pytest.raises(NotText, match="line 2: the file starts as UTF-16"):
         list(bounded_lines(file))
-    assert file.tell() < 100
+    assert file.tell() < 100_000
+
+
+@pytest.mark.parametrize("encoding", MARKED + UNMARKED)
+def test_the_lines_of_a_large_file_are_yielded_before_it_is_read_to_its_end(encoding: str) -> None:
+    line = "put \u010a \U0001f40a\r\n"
+    file = io.BytesIO((line * 50_000).encode(encoding))
+    lines = bounded_lines(file)
+    assert (next(lines), file.tell() < 100_000) == (line.encode(), True)
+    assert list(lines) == [line.encode()] * 49_999
+
+
+def test_a_line_is_bounded_even_if_each_character_has_the_byte_of_a_line_break(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(text_encoding, "LINE_BYTES_MAX", 100)
+    with pytest.raises(NotText, match=r"line 2: .* read at once"):
+        list(bounded_lines(io.BytesIO(("a\n" + "\u010a" * 100).encode("utf-16"))))
+
+
+@given(st.text("a\r\n\u010a\U0001f40a"), st.sampled_from(MARKED + UNMARKED), st.binary(max_size=4), st.integers(1, 9))
+def test_reading_in_chunks_gives_the_same_lines_and_errors(text: str, encoding: str, end: bytes, size: int) -> None:
+    def outcome(read) -> list[bytes] | str:
+        try:
+            return list(read(io.BytesIO(f"ab{text}".encode(encoding) + end)))
+        except NotText as error:
+            return str(error)
+
+    with patch.object(text_encoding, "_CHUNK_BYTES", size):
+        assert outcome(bounded_lines) == outcome(utf8_lines)
