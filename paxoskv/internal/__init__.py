@@ -5,6 +5,6 @@
 - Measuring: `histogram` and `tcp_progress`.
 - Starting processes: `python_command` and `launch_method`.
 - Advising commands: `command_lines` builds them, and `advice` marks them in a message.
-- Reading a user's file within a bound: `small_files`.
+- Reading a user's file within a bound: `small_files`, and `memory_files` for the ssl module.
 - Replacing files: `file_replacement`, which uses `draft_names`, `file_modes`, `symbolic_links` and `flushing`.
 """

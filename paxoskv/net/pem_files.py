@@ -17,7 +17,8 @@ CERTIFICATE, KEY = "certificate", "private key"
 _CHECK_NAME, _CHECK_SWAPPED = "check the name of the file", "check whether two files are swapped"
 
 _CERTIFICATE = re.compile(rb"-----BEGIN [A-Z0-9 ]*CERTIFICATE-----([^-]+)-----END")
-_BLOCK = re.compile(rb"-----BEGIN [A-Z0-9 ]+-----(?:(?!-----).)*-----END [A-Z0-9 ]+-----", re.DOTALL)
+_BLOCK = re.compile(rb"-----BEGIN [A-Z0-9 ]+-----(?>.*?-----)END [A-Z0-9 ]+-----", re.DOTALL)
+"""It repeats no group, because that would take some memory for each byte of the block."""
 _LABEL = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----")
 _BEGIN_IN_BASE64 = b"LS0tLS1CRUdJTi"
 _DER_SEQUENCES = (b"\x30\x77", b"\x30\x80", b"\x30\x81", b"\x30\x82")
@@ -64,7 +65,12 @@ def blocks(content: bytes) -> list[bytes]:
 
 def certificates(content: bytes) -> list[bytes]:
     """Return the base64 text of each certificate, in the order of the file."""
-    return [b"".join(found.split()) for found in _CERTIFICATE.findall(content)]
+    return [without_whitespace(found) for found in _CERTIFICATE.findall(content)]
+
+
+def without_whitespace(text: bytes) -> bytes:
+    """Return the base64 text of a block as one word. Splitting and joining would take 100 bytes for each line."""
+    return text.translate(None, b" \t\n\r\v\f")
 
 
 def as_authority(certificate: bytes) -> dict[str, Any] | None:
@@ -78,8 +84,8 @@ def as_authority(certificate: bytes) -> dict[str, Any] | None:
 
 def begins_with_authority(content: bytes) -> bool:
     """Whether a CA's certificate stands before that of the file's owner."""
-    are_authorities = [as_authority(one) is not None for one in certificates(content)]
-    return any(are_authorities[:1]) and not all(are_authorities)
+    are_authorities = (as_authority(one) is not None for one in certificates(content))
+    return next(are_authorities, False) and not all(are_authorities)
 
 
 def mistake_in(content: bytes, wanted: str) -> str | None:

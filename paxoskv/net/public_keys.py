@@ -11,7 +11,7 @@ import re
 from hashlib import sha256
 from typing import NamedTuple
 
-from paxoskv.net.pem_files import kind_of_first
+from paxoskv.net.pem_files import kind_of_first, without_whitespace
 
 _BIT_STRING, _OBJECT_IDENTIFIER, _SEQUENCE, _VERSION = 0x03, 0x06, 0x30, 0xA0
 _FIELDS_BEFORE_KEY = 5
@@ -82,12 +82,12 @@ def fingerprints_in(content: bytes) -> frozenset[bytes]:
     """
     if b"\0" in content:
         raise ValueError("is binary, or saved as UTF-16: save it as PEM, in ASCII or UTF-8")
-    text = b"\n".join(content.replace(codecs.BOM_UTF8, b"").splitlines())
+    text = content.replace(codecs.BOM_UTF8, b"").replace(b"\r\n", b"\n").replace(b"\r", b"\n")
     found, at = set(), len(text) - len(text.lstrip())
     while match := _COMMENT_OR_KEY.match(text, at):
         if match[1] is not None:
             try:
-                found.add(fingerprint(base64.b64decode(b"".join(match[1].split()), validate=True)))
+                found.add(fingerprint(base64.b64decode(without_whitespace(match[1]), validate=True)))
             except ValueError:
                 break
         elif b"-----BEGIN" in match[0] and b"-----END" in match[0]:  # The file has lost its line breaks.

@@ -7,14 +7,15 @@ keep what they started with. A client whose handshake fails is told why, in plai
 from __future__ import annotations
 
 import asyncio
-import os
 import ssl
+import stat
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Self
 
-from paxoskv.internal.small_files import check_size, read_small
+from paxoskv.internal.memory_files import small_file
+from paxoskv.internal.small_files import read_small
 from paxoskv.net import pem_files
 from paxoskv.net.addresses import names_in_certificate
 
@@ -83,6 +84,8 @@ def stamp_of(file: Path) -> tuple[int, ...]:
         status = file.stat()
     except OSError as error:
         return (error.errno or 0,)
+    if stat.S_ISFIFO(status.st_mode):  # Its time changes while it is read, and a second reading would find it empty.
+        return (status.st_ino,)
     return status.st_ino, status.st_mtime_ns, status.st_size
 
 
@@ -110,39 +113,44 @@ def server_side(files: Files, clients: ssl.VerifyMode = ssl.CERT_REQUIRED) -> ss
 def _load(context: ssl.SSLContext, files: Files) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # trust every certificate in `ca`, even without its issuer
-    _check_readable(files)
-    try:
-        context.load_verify_locations(files.ca)
-    except (ssl.SSLError, ValueError):
-        problem = f"{files.ca} {pem_files.why_no_certificate(read_file(files.ca))}"
-        raise BadCertificates(problem, may_pass=True) from None
-    if files.cert is None or files.key is None:
-        return context
-    try:
-        context.load_cert_chain(files.cert, files.key, _refuse_to_ask)
-    except ssl.SSLError as error:
-        raise BadCertificates(_why_no_pair(files.cert, files.key, error), may_pass=True) from None
-    except _Encrypted:
-        raise BadCertificates(f"{files.key} is encrypted: use an unencrypted key, in a file of mode 0600") from None
+    with ExitStack() as stack:
+        paths = {file: _path_for_openssl(file, stack) for file in dict.fromkeys(filter(None, files))}
+        try:
+            context.load_verify_locations(paths[files.ca])
+        except (ssl.SSLError, ValueError):
+            problem = f"{files.ca} {pem_files.why_no_certificate(read_file(paths[files.ca]))}"
+            raise BadCertificates(problem, may_pass=True) from None
+        if files.cert is None or files.key is None:
+            return context
+        try:
+            context.load_cert_chain(paths[files.cert], paths[files.key], _refuse_to_ask)
+        except ssl.SSLError as error:
+            raise BadCertificates(_why_no_pair(files.cert, files.key, paths, error), may_pass=True) from None
+        except _Encrypted:
+            raise BadCertificates(f"{files.key} is encrypted: use an unencrypted key, in a file of mode 0600") from None
     return context
 
 
-def _why_no_pair(cert: Path, key: Path, error: ssl.SSLError) -> str:
-    """Return why OpenSSL has refused a certificate and its key, and the remedy. Raises: BadCertificates."""
-    if mistake := mistake_in(cert) or mistake_in(key, pem_files.KEY):
-        return mistake
+def _why_no_pair(cert: Path, key: Path, paths: Mapping[Path, Path], error: ssl.SSLError) -> str:
+    """Return why OpenSSL has refused a certificate and its key, and the remedy. Raises: BadCertificates.
+
+    paths: where OpenSSL has read each file.
+    """
+    for file, wanted in (cert, pem_files.CERTIFICATE), (key, pem_files.KEY):
+        if mistake := pem_files.mistake_in(read_file(paths[file]), wanted):
+            return f"{file} {mistake}"
     if error.reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):
         return f"{cert} is not accepted: {_TOO_WEAK}"
     if error.reason not in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
         return f"{cert} and {key} are not a certificate and its key in PEM: one of them is damaged, so copy both again"
-    if pem_files.begins_with_authority(read_file(cert)):
+    if pem_files.begins_with_authority(read_file(paths[cert])):
         return f"{cert} is in the wrong order: put the certificate of {key} first, and those of the CAs after it"
     return f"{key} is not the key of the certificate in {cert}: use the two files that were made together"
 
 
-def mistake_in(file: Path, wanted: str = pem_files.CERTIFICATE) -> str | None:
-    """Return what is wrong with the form of a PEM file, if anything, and the remedy. Raises: BadCertificates."""
-    mistake = pem_files.mistake_in(read_file(file), wanted)
+def mistake_in(file: Path) -> str | None:
+    """Return what is wrong with a file of certificates, if anything, and the remedy. Raises: BadCertificates."""
+    mistake = pem_files.mistake_in(read_file(file), pem_files.CERTIFICATE)
     return mistake and f"{file} {mistake}"
 
 
@@ -159,17 +167,15 @@ def read_file(file: Path) -> bytes:
         raise _unreadable(file, error) from None
 
 
-def _check_readable(files: Files) -> None:
-    """Raises: BadCertificates, with the name of the file, which the ssl module's errors omit."""
-    for file in filter(None, files):
-        try:
-            with open(file, "rb") as opened:  # Unlike `os.open`, it refuses a directory.
-                check_size(file, os.fstat(opened.fileno()).st_size)  # OpenSSL would search a file of any size.
-        except OSError as error:
-            raise _unreadable(file, error) from None
+def _path_for_openssl(file: Path, stack: ExitStack) -> Path:
+    """See `small_file`. Raises: BadCertificates, with the name of the file, which the ssl module's errors omit."""
+    try:
+        return stack.enter_context(small_file(file))
+    except OSError as error:
+        raise _unreadable(file, error) from None
 
 
-def _unreadable(file: Path | None, error: OSError) -> BadCertificates:
+def _unreadable(file: Path, error: OSError) -> BadCertificates:
     return BadCertificates(f"cannot read {file}: {error.strerror or error}", may_pass=True)
 
 

@@ -24,7 +24,16 @@ from paxoskv.cli.common.failures import BUG, DONE
 from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.node.config import settings
 from paxoskv.verification.simulator.plans.plan import Plan
-from scripts.fuzz.confinement import ENDLESS, HUGE, STANDARD_INPUT, Case, Ending
+from scripts.fuzz.confinement import (
+    ENDLESS,
+    ENDLESS_LINES,
+    ENDLESS_UTF_16,
+    HUGE,
+    LONG_BLOCK,
+    STANDARD_INPUT,
+    Case,
+    Ending,
+)
 from scripts.fuzz.noise import Noise
 from scripts.fuzz.target import REFUSED, TAKEN, Finding, Tally, Target, shown
 
@@ -46,7 +55,10 @@ LITERALS = (
 """Values as they stand in JSON or TOML."""
 CONTENTS = (
     ENDLESS,
+    ENDLESS_LINES,
+    ENDLESS_UTF_16,
     HUGE,
+    LONG_BLOCK,
     "",
     "\udcff\udcfe\udcff",
     "[" * 100_000,

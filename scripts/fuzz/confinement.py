@@ -25,9 +25,15 @@ import click
 from paxoskv.cli import app
 from paxoskv.cli.common.failures import BUG, DONE, TRACEBACK_VARIABLE
 from paxoskv.client_config.access_fallbacks import ENDPOINTS_VARIABLE
+from paxoskv.internal.small_files import BYTES_MAX
 
 ENDLESS, HUGE = "<endless>", "<huge>"
 """They stand for the content of a pipe that never ends, and of a file that does not fit into memory. Both are zeros."""
+ENDLESS_LINES, ENDLESS_UTF_16 = "<endless lines>", "<endless lines in UTF-16>"
+"""They stand for pipes of short lines that never end. Many readers stop at a zero byte, but not at such text."""
+_REPEATED = {ENDLESS: b"\0", ENDLESS_LINES: b"yes\n", ENDLESS_UTF_16: "yes\n".encode("utf-16-le")}
+LONG_BLOCK = "<long block>"
+"""It stands for a PEM block that is nearly as large as a PEM file may be."""
 STANDARD_INPUT = "standard-input"
 
 MEMORY_BYTES_MAX = 3 << 29
@@ -97,21 +103,23 @@ def _become(case: Case, folder: str, endpoint: str) -> NoReturn:
 
 def _create(file: Path, content: str) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)
-    if content == ENDLESS:
+    if content in _REPEATED:
         os.mkfifo(file)
-        threading.Thread(target=_fill, args=[os.open(file, os.O_RDWR)], daemon=True).start()
+        threading.Thread(target=_fill, args=[os.open(file, os.O_RDWR), _REPEATED[content]], daemon=True).start()
     elif content == HUGE:
         file.touch()
         os.truncate(file, MEMORY_BYTES_MAX)
+    elif content == LONG_BLOCK:
+        file.write_bytes(b"-----BEGIN PUBLIC KEY-----\n%b-----END PUBLIC KEY-----\n" % (b"A\n" * (BYTES_MAX // 2 - 99)))
     else:
         file.write_bytes(content.encode(errors="surrogateescape"))
 
 
-def _fill(pipe: int) -> NoReturn:
-    """Write zeros, and fail the case if it reads more of them than it could hold."""
-    zeros = bytes(1 << 20)
-    for _ in range(MEMORY_BYTES_MAX // len(zeros)):
-        os.write(pipe, zeros)
+def _fill(pipe: int, repeated: bytes) -> NoReturn:
+    """Write the same bytes again and again, and fail the case if it reads more of them than it could hold."""
+    chunk = repeated * ((1 << 20) // len(repeated))
+    for _ in range(MEMORY_BYTES_MAX // len(chunk)):
+        os.write(pipe, chunk)
     os.write(2, b"the command does not stop reading an endless file")
     os._exit(BUG)
 

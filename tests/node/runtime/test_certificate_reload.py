@@ -157,16 +157,16 @@ async def test_a_renewed_certificate_is_taken_up_when_it_becomes_readable(
     place: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """R34: it came with `umask 077`, and `chmod` changes neither its content nor its time."""
-    real, is_readable = tls._check_readable, False
+    real, is_readable = tls.small_file, False
 
-    def check(files: Files) -> None:
+    def small_file(file: Path):
         if not is_readable:
-            raise BadCertificates("cannot read it: Permission denied", may_pass=True)
-        real(files)
+            raise PermissionError("Permission denied")
+        return real(file)
 
     async with Server(place) as server:
         before = await server.serial()
-        monkeypatch.setattr(tls, "_check_readable", check)
+        monkeypatch.setattr(tls, "small_file", small_file)
         Authority(place).renew("node-1", 5)
         await eventually(lambda: "keeping the old one" in caplog.text, 20, "a word in the log")
         is_readable = True

@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv.cli.common.failures import BUG, DONE, USAGE
 from scripts.fuzz.command_lines import confined
-from scripts.fuzz.confinement import ENDLESS, HUGE, STANDARD_INPUT, Case
+from scripts.fuzz.confinement import ENDLESS, ENDLESS_LINES, ENDLESS_UTF_16, HUGE, LONG_BLOCK, STANDARD_INPUT, Case
 
 DIGITS = "9" * 400
 TOO_LARGE, NO_LINES = "more than 16 MiB", "line 1: more than 256 MiB"
@@ -37,6 +37,16 @@ REFUSALS = {
     "a huge configuration": ("node --config file", {"file": HUGE}, TOO_LARGE),
     "a huge CA": ("get key --ca file", {"file": HUGE}, TOO_LARGE),
     "an endless CA": ("get key --ca file", {"file": ENDLESS}, TOO_LARGE),
+    "endless lines as a CA": ("get key --ca file", {"file": ENDLESS_LINES}, TOO_LARGE),
+    "endless lines as a key": ("get key --ca a --cert a --key file", {"a": "", "file": ENDLESS_LINES}, TOO_LARGE),
+    "endless lines as etcd's CA": ("import --from-etcd 127.0.0.1:1 --etcd-ca file", {"file": ENDLESS_LINES}, TOO_LARGE),
+    "endless lines as etcd's key": (
+        "import --from-etcd 127.0.0.1:1 --etcd-cert a --etcd-key file",
+        {"a": "", "file": ENDLESS_LINES},
+        TOO_LARGE,
+    ),
+    "a long block as a CA": ("get key --ca file", {"file": LONG_BLOCK}, "holds a public key"),
+    "an endless history in UTF-16": ("check file", {"file": ENDLESS_UTF_16}, "line 1"),
     "an endless certificate": ("certs show file", {"file": ENDLESS}, TOO_LARGE),
     "a huge local cluster": ("cluster status", {".paxoskv/cluster.json": HUGE}, TOO_LARGE),
     "a nested plan": ("simulate --replay file", {"file": "[" * 100_000}, "cannot be replayed"),
@@ -54,6 +64,12 @@ def test_a_bad_input_is_refused_with_its_cause(run, name):
     code, errors = run(line, files)
     assert code == USAGE, errors
     assert cause in errors.splitlines()[-1]
+
+
+def test_an_endless_script_in_utf_16_ends_at_its_first_wrong_line(run):
+    code, errors = run("shell", {STANDARD_INPUT: ENDLESS_UTF_16})
+    assert code == USAGE, errors
+    assert "line 1 ended" in errors
 
 
 def test_a_file_that_a_command_only_comes_across_does_not_stop_it(run):

@@ -7,6 +7,8 @@ import os
 import re
 import signal
 import ssl
+from contextlib import ExitStack
+from pathlib import Path
 from typing import NamedTuple
 
 import click
@@ -22,6 +24,7 @@ from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
 from paxoskv.client import Client
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.partial_writes import reporting
+from paxoskv.internal.memory_files import small_file
 
 PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
 OUTAGE_S = 60.0
@@ -102,10 +105,13 @@ def _tls(options: EtcdOptions) -> ssl.SSLContext | None:
     if not (options.etcd_ca or options.etcd_cert or "https://" in options.from_etcd):
         return None
     try:
-        context = ssl.create_default_context(cafile=options.etcd_ca)
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # etcd's own clients accept certificates without key ids
-        if options.etcd_cert is not None:
-            context.load_cert_chain(options.etcd_cert, options.etcd_key)
+        with ExitStack() as stack:
+            given = options.etcd_ca, options.etcd_cert, options.etcd_key
+            ca, cert, key = (file and stack.enter_context(small_file(Path(file))) for file in given)
+            context = ssl.create_default_context(cafile=ca)
+            context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # etcd's own clients accept certificates without key ids
+            if cert is not None:
+                context.load_cert_chain(cert, key)
     except OSError as error:
         raise UsageFailure(f"cannot load the PEM files for etcd: {error}") from None
     return context

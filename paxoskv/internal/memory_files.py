@@ -1,0 +1,50 @@
+"""Gives the ssl module a path to read, because it takes keys only from files, and reads a file of any size."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import TYPE_CHECKING
+
+from paxoskv.internal.small_files import check_size, read_small
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@contextmanager
+def file_with(content: bytes) -> Iterator[Path]:
+    """Yield a path with this content.
+
+    On Linux the file is in memory. So a key reaches no disk, and a full or read-only disk does not matter.
+    """
+    from pathlib import Path  # imported late, so that commands without TLS start faster
+    from tempfile import TemporaryDirectory
+
+    with ExitStack() as stack:
+        if sys.platform == "linux" and hasattr(os, "memfd_create"):
+            descriptor = os.memfd_create("paxoskv")
+            stack.callback(os.close, descriptor)
+            path = Path(f"/proc/self/fd/{descriptor}")
+        else:
+            path = Path(stack.enter_context(TemporaryDirectory()), "file.pem")
+        path.write_bytes(content)
+        yield path
+
+
+@contextmanager
+def small_file(path: Path) -> Iterator[Path]:
+    """Yield the path of a small regular file, or that of a copy of what a pipe or a device holds.
+
+    Raises: OSError, also if the content is huge or endless.
+    """
+    if stat.S_ISREG(path.stat().st_mode):
+        with path.open("rb") as file:
+            check_size(path, os.fstat(file.fileno()).st_size)
+        yield path
+    else:
+        with file_with(read_small(path)) as copy:
+            yield copy
