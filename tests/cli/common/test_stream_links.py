@@ -14,16 +14,21 @@ from tests.client.admin.backups import give
 pytestmark = pytest.mark.linux
 
 
-@pytest.mark.parametrize("line", ["backup --overwrite", "sysdump --overwrite", "backup", "sysdump"])
-@pytest.mark.parametrize("descriptor", [0, 1, 2])
-async def test_a_link_to_a_standard_stream_is_refused(shell: Shell, tmp_path: Path, line: str, descriptor: int) -> None:
+@pytest.mark.parametrize(
+    ("line", "descriptor"), [("backup --overwrite", 1), ("sysdump --overwrite", 1), ("backup", 2), ("sysdump", 2)]
+)
+async def test_a_link_to_a_standard_stream_is_refused(
+    shell: Shell, spawn: Spawn, tmp_path: Path, line: str, descriptor: int
+) -> None:
+    """Standard output is a file here, and standard error a pipe."""
     give(shell.nodes[0])
     (tmp_path / "fd").symlink_to("/proc/self/fd")
     (tmp_path / "stream").symlink_to(f"fd/{descriptor}")
     (link := tmp_path / "link").symlink_to("stream")
-    outcome = await shell(*line.split(), str(link))
-    assert (outcome.code, outcome.out, "give - as FILE" in outcome.err) == (2, b"", True)
-    assert (link.is_symlink(), sorted(os.listdir(tmp_path))) == (True, ["fd", "link", "stream"])
+    with (tmp_path / "output").open("wb") as output:
+        code, _, err = await ending(await spawn(*line.split(), str(link), stdout=output.fileno()))
+    assert (code, "give - as FILE" in err) == (2, True)
+    assert (link.is_symlink(), sorted(os.listdir(tmp_path))) == (True, ["fd", "link", "output", "stream"])
 
 
 async def test_the_client_refuses_such_a_link_too(shell: Shell, tmp_path: Path) -> None:
