@@ -102,6 +102,8 @@ if (pid := os.fork()) == 0:
     for part in parts:
         refuses(part.__exit__, None, None, None)
     refuses(parts[0].check)
+    refuses(parts[2].update, "child")
+    refuses(parts[5].extend)
     refuses(lambda: parts[1].guard)
     refuses(lambda: kv.put("k", "v", lease=parts[0]))
     refuses(lock.release, error=paxoskv.NotHeld)

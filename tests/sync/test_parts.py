@@ -241,6 +241,15 @@ def test_a_queue(kv: sync.Client) -> None:
     assert queue.size() == 0
 
 
+def test_a_member_that_hangs_loses_its_parts_to_a_waiting_namesake(kv: sync.Client) -> None:
+    with sync.Partitioner(kv, "feeds", ["a"], member="me", max_hold_s=0.2) as hung:
+        with sync.Partitioner(kv, "feeds", ["a"], member="me") as standby:
+            assert (standby.share(), hung.is_lost, hung.changed()) == (["a"], True, True)
+            with pytest.raises(paxoskv.LeaseLost, match="max_hold_s"):
+                hung.extend()
+        assert hung.share() == ["a"]
+
+
 def test_a_cache_a_registration_and_a_counter(kv: sync.Client) -> None:
     with sync.Cache(kv, "a/") as cache:
         kv.put("a/1", "x")

@@ -127,7 +127,7 @@ class RegistrationKeeper:
                     if not self.entered.done() and not isinstance(error, LeaseLost):
                         raise
                     self._on_failed(error)
-                    await asyncio.sleep(_pause_s(error))
+                    await asyncio.sleep(REFUSED_PAUSE_S if isinstance(error, _LASTING) else RETRY_S)
                 else:
                     self._on_listed()
                     await self._update_until_lost()
@@ -215,7 +215,3 @@ class RegistrationKeeper:
         if not internals_for_recipes.why_closed(self._kv):
             internals_for_recipes.warn(self._kv, log, "%s %s", self.owner.what, state)
         self._untold_loss = ""
-
-
-def _pause_s(error: PaxoskvError) -> float:
-    return REFUSED_PAUSE_S if isinstance(error, _LASTING) else RETRY_S
