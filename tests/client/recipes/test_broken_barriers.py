@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from paxoskv import Barrier
+from paxoskv import Barrier, connect
 from paxoskv.errors import BadRequest, BrokenBarrier, NoAnswer
 from paxoskv.net import protocol
 from tests.client.fake import apply_and_drop, drop, hold, refuse
@@ -180,3 +180,14 @@ async def test_misuse_of_the_options_is_told(node, kv):
         with pytest.raises(RuntimeError, match="use a `with` block"):
             await call()
     assert node.store.machine.leases == 0
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+async def test_a_round_is_counted_through_a_view_and_with_an_old_node(node, is_old, caplog):
+    node.features = () if is_old else node.features
+    async with connect(node.endpoint) as kv:
+        view = kv.scoped("app/")
+        assert await ends(party(view, finish, 2), party(view, fail, 2)) == [BrokenBarrier, KeyError]
+        assert await ends(party(view, finish, 2), party(view, finish, 2)) == [None, None]
+        assert node.store.machine.leases == node.store.machine.keys == 0
+    assert not caplog.records
