@@ -12,11 +12,14 @@
 #   for n in 0 1 2; do docker compose up --wait app-$n || break; done
 #
 # To shrink, take the surplus replicas out of MEMBERS and PAXOSKV_ENDPOINTS, but keep their services. Deploy that list
-# to each replica that stays, and only then stop the others. Never kill them. These commands leave only app-0:
+# to each replica that stays, remove the others from the cluster, and only then stop them. This leaves only app-0:
 #   docker compose up --wait app-0 &&
-#   docker compose stop app-1 app-2 &&
-#   docker compose exec app-0 paxoskv member list
-# Keep their volumes until that list no longer shows them as voters. Then delete their services from this file, and run
+#   docker compose exec -T app-0 sh -ec 'members=$(paxoskv member list)
+#     for node in $(echo "$members" | grep -wF -e app-1:7401 -e app-2:7401 | cut -d " " -f 1); do
+#       paxoskv member remove $node
+#     done' &&
+#   docker compose stop app-1 app-2
+# If that fails, repeat it. Then delete their services from this file, and run
 # `docker compose up --wait --remove-orphans`. A later restore must name only the replicas that are left.
 #
 # Commands in a container need no flags:

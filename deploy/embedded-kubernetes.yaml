@@ -11,8 +11,8 @@
 # After the last line, a pod with an empty volume never founds a second cluster.
 #
 # To grow, extend MEMBERS and raise `replicas`.
-# To shrink, apply twice: shorten MEMBERS, wait for the rollout, and only then lower `replicas`. Keep the volumes of
-# the surplus pods until `paxoskv member list` no longer shows them as voters.
+# To shrink, shorten MEMBERS, and wait for the rollout. In app-0, run `paxoskv member remove NODE` for each surplus pod,
+# with its number from `paxoskv member list`. Only then lower `replicas`.
 # Keep PAXOSKV_CLUSTER equal to MEMBERS. Only a restore reads it, and the loop of that restore must name every pod.
 #
 # The CronJob saves a backup every day, and keeps those of 14 days. Before you enforce permissions, give it a

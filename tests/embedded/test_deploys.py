@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import faulthandler
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -23,6 +24,7 @@ import paxoskv
 from paxoskv.kv.validation import PREVIOUS_VERSION
 from paxoskv.launcher.node_process_signals import lives
 from paxoskv.storage.lockfile import holder
+from scripts.deploy.files import header_blocks
 from scripts.upgrade import PREVIOUS_RELEASE
 from tests.embedded.conftest import PATIENCE_S, SECRET, port_of
 from tests.embedded.templates import Template, pod, service
@@ -228,6 +230,49 @@ async def test_compose_shrinks_to_one_although_the_surplus_replicas_have_open_st
             await streams.enter_async_context(deploys.session.get(url, raise_for_status=True))
         await asyncio.gather(*map(deploys.stop, surplus))
     await deploys.check(one)
+
+
+async def run_beside(address: str, script: str) -> None:
+    """Run a shell script whose commands reach the replica at `address`."""
+    access = {"PAXOSKV_ENDPOINTS": port_of(address, -100), "PAXOSKV_SECRET": SECRET}
+    environment = os.environ | access | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    patient = re.sub(r"paxoskv (?=member)", f"paxoskv --timeout {PATIENCE_S} ", script)
+    await asyncio.to_thread(subprocess.run, ["bash", "-c", patient], env=environment, check=True)
+
+
+async def remove_as_compose_does(staying: str, surplus: list[str]) -> None:
+    """Paste the shrink from the header of the Compose file. Only the commands in a container have an effect."""
+    (block,) = (one for one in header_blocks(read("deploy/embedded-compose.yaml")) if "member remove" in one)
+    for number, address in enumerate(surplus, 1):
+        block = block.replace(f"app-{number}:7401", address)
+    await run_beside(staying, 'docker() { [ $2 != exec ] || "${@:5}"; }\n' + block)
+
+
+async def test_removed_replicas_can_be_killed_while_the_last_one_is_paused(deploys: Orchestrator, members) -> None:
+    deploys.template = service
+    one, three = members[:1], members[:3]
+    await deploys.launch(three, three)
+    await deploys.roll(one, one, is_fresh=False)
+    await remove_as_compose_does(one[0], three[1:])
+
+    os.kill(node := holder(deploys.at(one[0]).directory), signal.SIGSTOP)
+    await deploys.stop(deploys.at(three[1]), how=signal.SIGKILL)
+    await deploys.stop(deploys.at(three[2]), is_wiped=True, how=signal.SIGKILL)
+    os.kill(node, signal.SIGCONT)
+    await deploys.check(one)
+
+    # An orchestrator restarts killed replicas with their old list.
+    restarted = [deploys.start(address, three) for address in three[1:]]
+    for address in three[1:]:
+        refusal = f"no member has the address {address}, and an operator has removed"
+        await eventually(lambda words=refusal: words in (deploys.root / "log").read_text(), PATIENCE_S, refusal)
+    await remove_as_compose_does(one[0], three[1:])
+    await deploys.check(one)
+
+    for address in three[1:]:
+        await run_beside(one[0], f"paxoskv member add {address}")
+    await deploys.gate(*restarted)
+    await deploys.check(three)
 
 
 @pytest.mark.long
