@@ -7,10 +7,12 @@ in any release. "From the example to the product" in docs/how-it-works.md lists 
     .venv/bin/python scripts/tiny_node.py put greeting hello
     .venv/bin/python scripts/tiny_node.py get greeting
 
-Kill the leader, and get the key again. For five nodes, write `--nodes 5` before `node`, `put` and `get`. Each node
-keeps a journal, such as tiny-node1.db, in the current directory. To start over, stop all nodes and delete tiny-node*.
+The leader is the node that has last printed "leader". Kill it, as with `kill %2` for the shell's second job, and get
+the key again. For five nodes, write `--nodes 5` before `node`, `put` and `get`. Each node keeps a journal, such as
+tiny-node1.db, in the current directory. To start over, stop all nodes and delete tiny-node*.
 
-The nodes agree on a log of puts, and each applies that log to a dict. A position in the log is called a slot.
+The nodes agree on a log of puts, and each applies that log to a dict. A position in the log is called a slot. This is
+Multi-Paxos: a leader runs phase 1 once, for all slots that it does not know to be chosen, and phase 2 for each put.
 
 1. A node that hears no leader picks a ballot above all that it has seen. A ballot is a pair of a round and the node's
    number, so no two nodes pick the same. The node asks every node to promise not to vote in a lower ballot. Each
@@ -26,6 +28,10 @@ were bound by the same rule. (If a promise says that the slot is known to be cho
 
 This argument fails if a crash makes a node forget a promise or a vote that another node has counted. So each is
 committed to SQLite first, and sent afterward.
+
+Why is a get safe? After it has arrived, the leader asks a majority to confirm that they have promised no higher ballot.
+Then no later leader can have chosen anything before the get. The node answers once it has applied every slot that
+this leader knew to be chosen by then, and every slot for which phase 1 has reported a vote.
 
 `Replica` makes all those decisions, but does no I/O. Each call of it is a step, and returns `Effects`: what to send, to
 store and to apply. This file does that work. Read `Node.carry_out` first.
@@ -108,7 +114,10 @@ class Journal:
         return max((Ballot(*row) for row in rows), default=NO_BALLOT)
 
     async def commit_slot(self) -> Slot:
-        """Return the slot up to which the stored votes are known to hold the chosen values."""
+        """Return the slot up to which the stored votes hold the chosen values.
+
+        If a node's vote is missing or overruled, it stores the chosen value before its commit_slot passes that slot.
+        """
         [(slot,)] = await self.db.execute_fetchall("SELECT ifnull(max(commit_slot), 0) FROM votes")
         return int(slot)
 
@@ -163,12 +172,13 @@ class Node:
         # Promises and votes leave only after their commit. The leader's own vote takes this way too.
         if out.persist:
             await self.journal.write(out.persist)
-            self.replica.on_written(out.ticket, monotonic())
+            self.replica.on_written(out.ticket, monotonic())  # The ticket tells it which step's records are durable.
         self.send(out.send_synced)
 
         for load in out.load:  # A node needs chosen values that the replica no longer has in memory.
             votes = await self.journal.votes(load.from_slot, min(load.to_slot, load.from_slot + LOAD_SLOTS_MAX - 1))
-            self.send([Envelope(load.to, Learn(self.replica.log.commit_slot, 0, tuple(votes.items())))])
+            compacted_slot = 0  # This journal never drops old slots.
+            self.send([Envelope(load.to, Learn(self.replica.log.commit_slot, compacted_slot, tuple(votes.items())))])
 
         for slot, command in out.chosen:
             self.store.apply(command)
