@@ -182,7 +182,7 @@ async def test_all_workers_of_nginx_avoid_a_node_that_has_failed(tmp_path, ports
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
 async def test_nginx_connects_anew_for_each_request(tmp_path, ports):
-    """Only a new handshake of TLS shows it that a node has frozen. An older nginx gets the defaults of 1.30 here."""
+    """Only a new handshake of TLS shows it that a node has frozen. An older nginx gets 1.29.7's defaults here."""
     header = "" if "proxy_set_header Connection" in shown_for("nginx") else 'proxy_set_header Connection "";'
     changes = {"}\nserver {": "keepalive 32; }\nserver {", LOCATION: f"{LOCATION} proxy_http_version 1.1; {header}"}
     async with with_nodes("nginx", tmp_path, ports, READY, DEAD, DEAD, changes=changes) as (ask, nodes):
