@@ -96,3 +96,8 @@ def test_a_word_in_a_script_may_be_as_long_as_a_value_and_a_longer_one_is_refuse
     code, errors = run("shell", {STANDARD_INPUT: f"put long {quote}{'x' * (16 << 20)}{quote}\n"})
     assert code == USAGE, errors
     assert "in a value" in errors
+
+
+def test_a_huge_quoted_word_in_a_transaction_is_refused(run):
+    code, errors = run("txn -i", {STANDARD_INPUT: f'\nput long "{"x" * (15 << 20)}"\n\n\n'})
+    assert code == USAGE, errors

@@ -32,14 +32,14 @@ _ESCAPE = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 _WORD = rb"""\s* (?:
-    "(?P<double>(?:[^"\\]|\\.)*)" |
+    "(?P<double>(?:[^"\\]++|\\.)*+)" |
     '(?P<single>[^']*)' |
     (?P<open>["']) |
     (?P<bare>%b)
 )"""
 _IN_COMPARES = re.compile(_WORD % rb"""[^\s"']+""", re.VERBOSE | re.DOTALL)
 _IN_OPERATIONS = re.compile(
-    _WORD % rb"""[^\s"']++ (?= (?:"(?:[^"\\]|\\.)*" | '[^']*') (?:[\s\#]|--|$) ) | \S+""", re.VERBOSE | re.DOTALL
+    _WORD % rb"""[^\s"']++ (?= (?:"(?:[^"\\]++|\\.)*+" | '[^']*') (?:[\s\#]|--|$) ) | \S+""", re.VERBOSE | re.DOTALL
 )
 """A quoted word needs no space before it, as in `put k"v w"`. Other quotes are part of their word, as in `{"a":1}`."""
 _IN_ETCDCTL_OPERATIONS = re.compile(_WORD % rb"""--[\w-]+=(?=["']) | \S+""", re.VERBOSE | re.DOTALL)
