@@ -20,11 +20,10 @@ from tests.source_texts import PACKAGE, VALUE, text_of, texts_in
 _VERB = f"(--user NAME )?({'|'.join(CLIENT_VERBS)})"
 _ADVISED = re.compile(rf"`paxoskv {_VERB}\b")
 _BUILT = re.compile(rf"paxoskv {_VERB}\b")
-MARKING = ("cli/", "client/admin/")
+MARKING = ("client/admin/", "cli/")
 """These packages mark their advice. That of the others reaches the command line as plain text."""
 
 MENTIONS = (
-    "so `paxoskv doctor` and the alerts do not know",
     "whatever runs `paxoskv backup --keep-days`",
     "as `paxoskv export` does",
     "if it is from `paxoskv backup`",
@@ -50,16 +49,16 @@ def is_advice(text: str) -> bool:
 
 
 def called(node: ast.AST) -> str:
-    return node.func.id if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) else ""
+    return ast.unparse(node.func) if isinstance(node, ast.Call) else ""
 
 
 def is_marked(node: ast.AST | None, names: set[str]) -> bool:
     """Whether an expression may be advice, or a command for it. names: the variables and functions that may be."""
     match node:
-        case ast.Call(args=[start, *_]) if called(node) == "command_line":
-            return bool(_BUILT.match(text_of(start)))
+        case ast.Call(args=[start, *operands]) if called(node) == "command_line":
+            return bool(_BUILT.match(text_of(start)) or (text_of(start) == "paxoskv" and operands))
         case ast.Call():
-            return called(node) in {"advice", "Advice", "message_of", *names}
+            return called(node) in ("advice", "Advice", "message_of") or called(node).rpartition(".")[2] in names
         case ast.IfExp(body=one, orelse=other) | ast.BoolOp(values=[one, other]):
             return is_marked(one, names) or is_marked(other, names)
         case ast.Attribute(attr="remedy"):
@@ -71,7 +70,7 @@ def marked_names(statements: list[ast.AST], known: set[str]) -> set[str]:
     """Add the variables to which these statements assign advice."""
     names = set(known)
     for node in statements:
-        if isinstance(node, ast.Assign | ast.AnnAssign) and is_marked(node.value, names):
+        if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr) and is_marked(node.value, names):
             names |= {ast.unparse(one) for one in (node.targets if isinstance(node, ast.Assign) else [node.target])}
     return names
 
@@ -80,10 +79,10 @@ def functions_of(tree: ast.Module) -> list[ast.FunctionDef | ast.AsyncFunctionDe
     return [node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
-def advising_functions(trees: list[ast.Module]) -> set[str]:
-    """Return the names of the functions that may return advice."""
+def advising_functions(trees: list[ast.Module], known: set[str]) -> set[str]:
+    """Add the names of the functions that may return advice to those of the packages below."""
     bodies = [(function.name, [*ast.walk(function)]) for tree in trees for function in functions_of(tree)]
-    found: set[str] = set()
+    found = set(known)
     while True:
         before = len(found)
         for name, nodes in bodies:
@@ -112,11 +111,12 @@ def escapes(tree: ast.Module, advising: set[str]) -> Iterator[int]:
 
 
 def test_the_command_line_marks_all_its_advice() -> None:
-    files = [file for package in MARKING for file in (PACKAGE / package).rglob("*.py")]
-    files = [file for file in files if file.parent.name not in ("migration", "from_etcd")]  # not converted yet
-    trees = {file.relative_to(PACKAGE): ast.parse(file.read_text()) for file in files}
-    advising = advising_functions([*trees.values()])
-    found = {f"{file}:{line}" for file, tree in trees.items() for line in escapes(tree, advising)}
+    advising: set[str] = set()
+    found: set[str] = set()
+    for package in MARKING:
+        trees = {file.relative_to(PACKAGE): ast.parse(file.read_text()) for file in (PACKAGE / package).rglob("*.py")}
+        advising = advising_functions([*trees.values()], advising)
+        found |= {f"{file}:{line}" for file, tree in trees.items() for line in escapes(tree, advising)}
     assert not found, f"build these messages with `advice`, from a constant template: {sorted(found)}"
 
 
@@ -133,7 +133,7 @@ def test_the_command_line_marks_all_its_advice() -> None:
 )
 def test_an_advice_that_is_not_marked_is_noticed(body: str) -> None:
     tree = ast.parse(f"def f(key): {body}")
-    assert [*escapes(tree, advising_functions([tree]))]
+    assert [*escapes(tree, advising_functions([tree], set()))]
 
 
 def unknown_endings(package: Path) -> Iterator[str]:

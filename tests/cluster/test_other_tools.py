@@ -72,7 +72,7 @@ def test_the_advice_for_a_file_of_rdbtools_works(tmp_path: Path, call, name: str
         refused = call("import", str(dump), *options)
         assert (refused.code, "--format settings" in refused.err) == (2, False)
         assert "a JSON list" in call("import", str(dump), "--format", "settings", *options).err
-        (convert,) = re.findall(r"`(jq .*) \| paxoskv import -`", refused.err)
+        (convert,) = re.findall(r"`(jq .*) \| paxoskv --endpoints \S+ import -`", refused.err)
         dump.write_text(shell(convert, tmp_path))
         assert "damaged 1 key: 'pickled'" in call("import", str(dump), *options).err
         assert values_in(call("export", *options).out) == first

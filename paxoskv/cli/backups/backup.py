@@ -22,10 +22,12 @@ from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFail
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.client import Client, internals_for_recipes
 from paxoskv.client.admin.backup import LOGGER
 from paxoskv.client.results import BackupResult
 from paxoskv.errors import DiskFull, NoAnswer, PaxoskvError
+from paxoskv.internal.advice import advice
 from paxoskv.net import protocol
 
 
@@ -77,7 +79,7 @@ def backup_command(
         progress.show(f"backup: {received >> 20:,} of {size >> 20:,} MiB" if received < size else "backup: verifying")
 
     def warn(text: str) -> None:
-        progress.print(f"warning: {text}")
+        progress.print(advice("warning: {}", text))
 
     async def back_up(file: Path, kv: Client) -> BackupResult:
         save = partial(kv.backup, file, overwrite=overwrite, consistency=consistency, progress=show)
@@ -144,7 +146,12 @@ async def _recorded(kv: Client, backup: Awaitable[BackupResult], warn: Callable[
                 kv, tuple, protocol.RECORD_BACKUP, duration_ms, socket.gethostname(), os.getpid(), error
             )
         except PaxoskvError as problem:
-            warn(f"this run was not recorded, so `paxoskv doctor` and the alerts do not know of it: {problem}")
+            warn(
+                advice(
+                    "this run was not recorded, so `paxoskv doctor` and the alerts do not know of it: {}",
+                    message_of(problem),
+                )
+            )
 
     try:
         made = await backup

@@ -12,6 +12,7 @@ from paxoskv.backup.schema import BackupDamaged, NotABackup
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, read_from
 from paxoskv.cli.common.failures import CORRUPT, Failure, UsageFailure
 from paxoskv.cli.migration.import_formats import name_of
+from paxoskv.internal.advice import advice
 from paxoskv.node.runtime.exits import as_failure
 from paxoskv.storage.errors import StorageError
 
@@ -45,7 +46,7 @@ def opened(path: Path, command: str) -> Iterator[Backup]:
         try:
             yield open_backup(file)
         except NotABackup as error:
-            raise UsageFailure(named(error) + _what_else(file, command)) from None
+            raise UsageFailure(advice("{}{}", named(error), _what_else(file, command))) from None
         except BackupDamaged as error:
             raise BackupDamaged(named(error)) from None
 
@@ -57,5 +58,5 @@ def _what_else(path: Path, command: str) -> str:
     if not beginning:
         return ". It is empty: check that the commands that wrote it succeeded"
     if name := name_of(beginning, command):
-        return f". This is {name}"
+        return advice(". This is {}", name)
     return ". If it is an export, `paxoskv import` reads it" if beginning.lstrip()[:1] in (b"{", b"[") else ""

@@ -20,6 +20,7 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.export_stream import ExportStream
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
+from paxoskv.internal.advice import advice
 
 Write = Callable[[str], object]
 
@@ -50,8 +51,11 @@ def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int
         raise Failure(
             NOT_MET,
             "compacted",
-            f"the export is incomplete because its revision was compacted ({error}). Try again, export fewer keys at a"
-            " time, or use `paxoskv backup`, which compaction does not affect",
+            advice(
+                "the export is incomplete because its revision was compacted ({}). Try again, export fewer keys at a"
+                " time, or use `paxoskv backup`, which compaction does not affect",
+                error,
+            ),
         ) from None
     finally:
         progress.end()

@@ -10,6 +10,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
 
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.untrusted_input import shown
 
@@ -50,7 +51,9 @@ _PLAIN_REDIS: Final = {"type": ("string",), "encoding": ("string", "raw", "embst
 
 def conversion(program: str, *, overwrite: bool = False) -> str:
     """Return the command that converts FILE with a program for jq, and imports the result."""
-    return f"`{command_line('jq', program, 'FILE')} | {command_line('paxoskv import', '-', overwrite=overwrite)}`"
+    return advice(
+        "`{} | {}`", command_line("jq", program, "FILE"), command_line("paxoskv import", "-", overwrite=overwrite)
+    )
 
 
 def formats_of(document: Mapping[str, Any]) -> list[str]:
@@ -95,8 +98,8 @@ def may_be_damaged(entry: Mapping[str, Any]) -> bool:
 
 
 _BASE64_LINES: Final = re.compile(r"[A-Za-z0-9+/\r\n]+=?=?\r?\n?")
-ENCODED_DUMP_REMEDY: Final = "use " + conversion(
-    r'.value_base64 = (.value | gsub("\\s"; "")) | del(.value)', overwrite=True
+ENCODED_DUMP_REMEDY: Final = advice(
+    "use {}", conversion(r'.value_base64 = (.value | gsub("\\s"; "")) | del(.value)', overwrite=True)
 )
 
 
@@ -120,11 +123,14 @@ def describe_nested_dump(document: Mapping[str, Any]) -> str | None:
     if not document or not all(isinstance(entry, dict) for entry in document.values()):
         return None
     if all(one.keys() - _EXPIRIES == {"type", "value"} and one["type"] in _REDIS_TYPES for one in document.values()):
-        return f"looks like a dump of redis-dump-load. To import its strings as keys, use {conversion(_REDIS_TO_LINES)}"
+        return advice(
+            "looks like a dump of redis-dump-load. To import its strings as keys, use {}", conversion(_REDIS_TO_LINES)
+        )
     if all(path.startswith("/") and one.keys() == {"content", "acls"} for path, one in document.items()):
-        return (
+        return advice(
             "looks like zk-shell's dump of ZooKeeper, whose data is base64. To import each znode as one key, without"
-            f" its ACLs, use {conversion(_ZNODES_TO_LINES)}"
+            " its ACLs, use {}",
+            conversion(_ZNODES_TO_LINES),
         )
     return None
 
@@ -177,7 +183,7 @@ def name_of_document(document: Any) -> str | None:
     node = document.get("node")
     is_answer = isinstance(node, dict) and _is_v2_node(node)
     if is_answer or (_is_v2_node(document) and isinstance(document.get("nodes"), list)):  # as after `jq .node`
-        return f"an answer of etcd's v2 API: use {conversion(_V2_TO_LINES)}"
+        return advice("an answer of etcd's v2 API: use {}", conversion(_V2_TO_LINES))
     return None
 
 
@@ -185,9 +191,11 @@ def describe_directory(entry: Mapping[str, Any]) -> str | None:
     """Identify a directory in a file of etcddump, and say how to leave those out. Return None for any other entry."""
     if entry.get("dir") is not True or "key" not in entry:
         return None
-    return (
-        f"is the directory {shown(entry['key'] or '/')} of etcd's v2 API, as etcddump writes it, and has no value."
-        f" To import the keys without the directories, use {conversion(_ETCDDUMP_TO_LINES)}"
+    return advice(
+        "is the directory {} of etcd's v2 API, as etcddump writes it, and has no value."
+        " To import the keys without the directories, use {}",
+        shown(entry["key"] or "/"),
+        conversion(_ETCDDUMP_TO_LINES),
     )
 
 
@@ -217,8 +225,8 @@ def name_of(beginning: bytes, command: str) -> str | None:
     """
     for magic, (program, unpack) in _PACKED.items():
         if beginning.startswith(magic):
-            pipeline = f"{command_line(unpack, 'FILE')} | {command_line('paxoskv', command, '-')}"
-            return f"compressed with {program}: use `{pipeline}`"
+            pipeline = command_line(unpack, "FILE"), command_line("paxoskv", command, "-")
+            return advice("compressed with {}: use `{} | {}`", program, *pipeline)
     if beginning.startswith(_AGE):
         return "encrypted with age: decrypt it first, as `paxoskv docs backup` shows"
     for magic, name in _REDIS.items():

@@ -206,3 +206,21 @@ def test_each_command_in_the_source_gets_only_options_that_it_takes() -> None:
                 assert given["user"] == ("NAME" if "--user" in plain else "ana"), line
             else:
                 assert line == plain
+
+
+@pytest.mark.parametrize(
+    ("content", "typed", "expected"),
+    [
+        (b"\x1f\x8b", "", "import -"),
+        (b'{"key": "a", "value": "1"}\n' * 3000 + b'{"key": "/d", "dir": true}\n', "", "import -"),
+        (b'{"a": {"type": "string", "value": "1"}}', "--prefix s/", "import -"),
+        (b"{}", "--format settings --prefix s/ --delete", "delete PREFIX --prefix"),
+    ],
+    ids=["compressed", "after written keys", "a warning", "no settings"],
+)
+def test_the_advice_of_import_has_the_typed_endpoints(
+    call: Call, endpoints: str, content: bytes, typed: str, expected: str
+) -> None:
+    Path("dump").write_bytes(content)
+    outcome = call("import", "dump", *typed.split(), "--endpoints", endpoints)
+    assert f"paxoskv --endpoints {endpoints} {expected}`" in outcome.err

@@ -55,7 +55,7 @@ async def test_an_export_that_is_overtaken_leaves_the_file_before(
     outcome = await shell("export", "--file", str(path))
     assert outcome.code == 1
     assert "the export is incomplete" in outcome.err
-    assert "paxoskv backup" in outcome.err
+    assert f"paxoskv --endpoints {shell.endpoints} backup" in outcome.err
     assert (os.listdir(tmp_path), path.read_text()) == (["all.jsonl"], "before")
 
 

@@ -5,6 +5,7 @@ import json
 import re
 import shutil
 import subprocess
+from unittest.mock import ANY
 
 import pytest
 from hypothesis import given, strategies as st
@@ -42,7 +43,7 @@ def imported(shell, tmp_path):
 
 def converted(message, text):
     (jq, program, file), importing = pasted(re.search("`(jq .*?)`", message)[1])
-    assert (file, importing) == ("FILE", ["paxoskv", "import", "-"])
+    assert (file, importing) == ("FILE", ["paxoskv", "--endpoints", ANY, "import", "-"])
     return subprocess.run([jq, program], input=text.encode(), capture_output=True, check=True).stdout
 
 

@@ -21,6 +21,7 @@ from paxoskv.cli.common.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.output import count_text
 from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.migration.from_etcd.etcd_reader import OutOfStep, Source
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite, batches, differences, holds_the_same, turned_back
 from paxoskv.client import Client, Entry, Store, ops
@@ -29,6 +30,7 @@ from paxoskv.client.partial_writes import Tally
 from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
+from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import commands
 from paxoskv.kv.command_schema import RaiseRevision
@@ -240,7 +242,9 @@ class Mirror:
             raise OutOfStep("a lease has ended here") from None
         except TooLarge as error:
             key = shown(max(changes, key=lambda change: change.size_bytes).key[:100])
-            raise Failure(USAGE, "too_large", f"the transaction with key {key} is refused: {error}") from None
+            raise Failure(
+                USAGE, "too_large", advice("the transaction with key {} is refused: {}", key, message_of(error))
+            ) from None
         self.tally.written += len(changes)
         return result.revision
 
@@ -361,8 +365,12 @@ class Revision:
             if not is_told and theirs - ours > _WINDOW * _WINDOWS_PER_LOOK:
                 is_told = True
                 self._progress.print(
-                    f"raising the revision from {ours:,} to {theirs + 1:,} with one write each. It takes one step for"
-                    " an administrator after `paxoskv upgrade finish`. --keep-revision skips it"
+                    advice(
+                        "raising the revision from {} to {} with one write each. It takes one step for"
+                        " an administrator after `paxoskv upgrade finish`. --keep-revision skips it",
+                        f"{ours:,}",
+                        f"{theirs + 1:,}",
+                    )
                 )
             ours = await self._step(ours, theirs + 1)
 
@@ -393,6 +401,9 @@ class Revision:
             await self._target.compact(revision)
         except PermissionDenied:
             self._progress.print(
-                f"only an administrator can compact the history: run `{command_line('paxoskv compact', revision)}`, so"
-                " that watches from etcd's revisions start over"
+                advice(
+                    "only an administrator can compact the history: run `{}`, so"
+                    " that watches from etcd's revisions start over",
+                    command_line("paxoskv compact", revision),
+                )
             )
