@@ -1,8 +1,8 @@
 """Use every recipe for a long time, while leaders are killed: python -m scripts.endurance --help
 
 `workloads` and `bad_work` use the recipes, each through a `worker` in a `process`. They report `events`, which a `run`
-collects for the `judge`. `long_run` conducts the former, and `troubled_run` the latter. The run in `fleet`
-follows the manual's procedures.
+collects for the `judge`. `long_run` conducts the former. `troubled_run` conducts the latter, causes `mishaps` in their
+work, and starts the `observers`. The run in `fleet` follows the manual's procedures.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ def main(only: tuple[str, ...], units: int, rounds: int, clients: int, session_s
 
     Further clients use the recipes once at the start, and again after their sessions have ended.
 
-    A second cluster then gets the "troubled" workloads: items and jobs always fail, workers are killed, and their role
-    is taken away and given back. --units and --rounds do not change that part.
+    A second cluster then gets the "troubled" workloads, with observers: workers raise, hang and are killed, their role
+    is taken away, and the whole cluster is down for longer than the TTLs. --units and --rounds do not change that part.
 
     On a third cluster, an operator follows the manual's procedures beside a fleet of clients. That part fails
     on any lost lock, overlapping term or missed event.

@@ -1,10 +1,11 @@
-"""Workloads whose work fails, whose processes are killed, and whose user loses its role.
+"""Workloads whose work fails or hangs, whose processes are killed, and whose cluster or role goes away.
 
 Their workers also work between rounds, so that each trouble finds them busy. They keep their objects open throughout.
 """
 
 from __future__ import annotations
 
+import random
 import threading
 import time
 import uuid
@@ -13,17 +14,21 @@ from contextlib import suppress
 from functools import partial
 
 from paxoskv import ops, sync
-from scripts.endurance.events import Began, Done, Held, Owed, Served
+from scripts.endurance import troubled_groups, troubled_locks
+from scripts.endurance.events import Counted, Done, Owed, Served
+from scripts.endurance.mishaps import WORK_S, work
 from scripts.endurance.worker import RETRY_S, WORKERS, BadWork, Worker
 from scripts.endurance.workloads import Config
 
-WORK_S = 0.25
 BAD_ITEMS = 4 * WORKERS
 """So many that some are always due. Each worker has one in work, and about one more that waits out its delay."""
 MAX_ATTEMPTS = 2
 PERIOD_S = 2
 EMPTY_S = 2.0
 """How long a worker waits for an item before it checks whether the queue is empty."""
+
+PRICES = "prices/"
+OFFERS = 100
 
 _FINISHED = "finished/"
 
@@ -32,32 +37,13 @@ class RanAgain(Exception):
     """A job has run twice in one period. It may do that if its first run could not be recorded."""
 
 
-def _work(worker: Worker) -> None:
-    worker.report(Began(worker.name, worker.place))
-    time.sleep(WORK_S)
-
-
-def lock(worker: Worker) -> None:
-    resize = sync.Lock(worker.kv, "resize")
-
-    def take_turn() -> None:
-        with resize:
-            began_s = time.monotonic()
-            _work(worker)
-            ended_s = time.monotonic()
-            resize.check()
-            worker.report(Held(worker.name, began_s, ended_s, places=1, limit=1))
-
-    worker.repeat(take_turn)
-
-
 def delayed_items(worker: Worker) -> None:
     """A unit is a good item that gets past the bad ones at the head of the queue. Those fail until the run ends."""
     hooks = sync.Queue(worker.kv, "hooks", retry_delay_s=WORK_S)
 
     def put(kind: str) -> None:
         hooks.put(piece := f"{kind} {uuid.uuid4().hex}")
-        worker.report(Owed(worker.name, piece))
+        worker.report(Owed(worker.name, piece, is_observed=True))
 
     def try_next(may_fail: bool) -> bool:
         claim = hooks.claim(timeout_s=EMPTY_S)
@@ -67,7 +53,7 @@ def delayed_items(worker: Worker) -> None:
                     worker.report(Done(worker.name, time.monotonic(), units=0))
                 time.sleep(WORK_S)
                 raise BadWork
-            _work(worker)
+            work(worker)
             claim.finish([ops.incr(_FINISHED + item.value.decode())])
             return True
         return False
@@ -116,7 +102,7 @@ def scheduler(worker: Worker) -> None:
     jobs, has_run_here = sync.Scheduler(worker.kv), threading.Event()
 
     def bills() -> None:
-        _work(worker)
+        work(worker)
         with worker.attempt():
             if count_run("bills") > 1:
                 raise RanAgain
@@ -148,13 +134,39 @@ def scheduler(worker: Worker) -> None:
         worker.repeat(await_runs)
 
 
+def counter(worker: Worker) -> None:
+    visits = sync.Counter(worker.kv, "visits")
+    worker.repeat(lambda: worker.report(Counted(worker.name, "visits", visits.add())))
+
+
+def rate_limiter(worker: Worker) -> None:
+    """A unit is a hit that is allowed. Every few seconds there is a new user, whose hits all fall into one period."""
+    limit = 2 * WORKERS
+    logins = sync.RateLimiter(worker.kv, "logins", limit=limit, period_s=24 * 3600)
+
+    def log_in() -> None:
+        while not (hit := logins.hit(user := f"user-{time.time() // PERIOD_S:.0f}")):
+            time.sleep(RETRY_S)
+        worker.report(Counted(worker.name, user, limit - hit.left))
+
+    worker.repeat(log_in)
+
+
 def cache(worker: Worker) -> None:
     def change() -> None:
+        # A copy that has missed the deletion of an offer stays wrong, because no key is used again.
+        worker.kv.put(f"{PRICES}offers/{uuid.uuid4().hex}", "")
+        if len(offers := [key for key in prices if b"/offers/" in key]) > OFFERS:
+            worker.kv.delete(random.choice(offers))
         written = worker.kv.incr("prices/tea").value
         assert int(prices.refreshed()["prices/tea"].value) >= written, "a refreshed cache lacks a write"
 
-    with sync.Cache(worker.kv, "prices/") as prices:
+    with sync.Cache(worker.kv, PRICES) as prices:
         worker.repeat(change)
+
+
+def settings_prefix(place: int) -> str:
+    return f"web-{place}/"
 
 
 def settings(worker: Worker) -> None:
@@ -163,14 +175,27 @@ def settings(worker: Worker) -> None:
         found = config.refreshed()
         assert found.workers == number, f"the settings are {found} after update {number}"
 
-    with sync.Settings(worker.kv, f"web-{worker.place}/", Config) as config:
+    with sync.Settings(worker.kv, settings_prefix(worker.place), Config) as config:
         worker.repeat(change)
 
 
 HOLDERS: dict[str, Callable[[Worker], None]] = {
-    "troubled Lock": lock,
+    "troubled Lock": troubled_locks.lock,
+    "troubled RWLock": troubled_locks.rw_lock,
+    "troubled Semaphore": troubled_locks.semaphore,
+    "troubled Election": troubled_locks.election,
+    "troubled PeriodicJob": troubled_locks.periodic_job,
+    "troubled Barrier": troubled_groups.barrier,
+    "troubled Registration": troubled_groups.registration,
+    "troubled Partitioner": troubled_groups.partitioner,
     "troubled Queue": delayed_items,
     "troubled Scheduler": scheduler,
 }
-"""The workloads that report `Began`. For each, a process is killed in the middle of its work."""
-BAD_WORK = HOLDERS | {"troubled Queue.parked": parked_items, "troubled Cache": cache, "troubled Settings": settings}
+"""The workloads that call `work`. For each, that work raises once, hangs once, and is killed once."""
+BAD_WORK = HOLDERS | {
+    "troubled Queue.parked": parked_items,
+    "troubled Counter": counter,
+    "troubled RateLimiter": rate_limiter,
+    "troubled Cache": cache,
+    "troubled Settings": settings,
+}

@@ -42,9 +42,13 @@ class Counted(_Event, frozen=True):
 
 
 class Owed(_Event, frozen=True):
-    """A piece of work, such as an item or a job's period, must be `Served` exactly once."""
+    """A piece of work, such as an item or a job's period, must be `Served` exactly once.
+
+    is_observed: whether the store itself shows if it was served, so that a write in doubt is no excuse.
+    """
 
     piece: str
+    is_observed: bool = False
 
 
 class Due(_Event, frozen=True):
@@ -78,8 +82,45 @@ class Met(_Event, frozen=True):
     ended_s: float
 
 
+class Worked(_Event, frozen=True):
+    """Some work on a subject, such as a part or a party's result, was complete at this time."""
+
+    subject: str
+    at_s: float
+
+
+class Needed(_Event, frozen=True):
+    """Somebody must have `Worked` on a subject between these times. Nothing excuses that."""
+
+    subject: str
+    began_s: float
+    ended_s: float
+
+
+class Running(_Event, frozen=True):
+    """An instance of a service was within the block of its registration at this time."""
+
+    instance: str
+    at_s: float
+
+
+class Dropped(_Event, frozen=True):
+    """An observer has seen an instance leave the list. It must not be `Running` afterwards."""
+
+    instance: str
+    at_s: float
+
+
+class Compared(_Event, frozen=True):
+    """An observer has compared its local copy with what that must be after all workers have exited."""
+
+    subject: str
+    found: str
+    expected: str
+
+
 class Began(_Event, frozen=True):
-    """The worker at a place has begun some work, for which it holds a lock or a claim."""
+    """The worker at a place has begun some work, for which it holds a lock, a claim or a place in a group."""
 
     place: int
 
@@ -110,4 +151,5 @@ class Kept(_Event, frozen=True):
     client: int
 
 
-Event = Done | Raised | Counted | Owed | Due | Served | Held | Met | Began | Rested | Put | Seen | Kept
+_Observation = Worked | Needed | Running | Dropped | Compared
+Event = Done | Raised | Counted | Owed | Due | Served | Held | Met | Began | Rested | Put | Seen | Kept | _Observation

@@ -2,11 +2,29 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
-from scripts.endurance.events import MESSAGE, Counted, Done, Due, Event, Held, Met, Owed, Raised, Rested, Served
+from scripts.endurance.events import (
+    MESSAGE,
+    Compared,
+    Counted,
+    Done,
+    Dropped,
+    Due,
+    Event,
+    Held,
+    Met,
+    Needed,
+    Owed,
+    Raised,
+    Rested,
+    Running,
+    Served,
+    Worked,
+)
 
 STALL_S = 30.0
 """Three default TTLs. After a failover, a key that nobody uses any more may block the others for one of them."""
@@ -14,17 +32,23 @@ STALL_S = 30.0
 EventT = TypeVar("EventT", bound=Event)
 
 
+class Unlisted(Exception):
+    """A running instance is missing from the list. Only a trouble that lets its lease expire excuses that."""
+
+
 class Outage(NamedTuple):
     """The time from the kill of a leader until all nodes follow a leader again, or that of another trouble.
 
     expected: the names of further exceptions, and parts of logged errors, that this trouble may cause.
     stops_calls: whether it excuses the documented exceptions too. The kill of a worker does not.
+    kills: how many workers it has killed. Each may have increased a count without reporting that.
     """
 
     began_s: float
     ended_s: float
     expected: tuple[str, ...] = ()
     stops_calls: bool = True
+    kills: int = 0
 
     def overlaps(self, event: Raised | Due) -> bool:
         """Whether any part of the event lies in this time."""
@@ -85,6 +109,10 @@ class Ledger:
             yield f"lost work: a count has reached the same number again: {some_of(twice)}"
         yield from self._overlaps()
         yield from self._early_parties()
+        yield from self._unlisted(outages)
+        for one in self.of(Compared):
+            if one.found != one.expected:
+                yield f"a wrong end: {one.subject} should be {one.expected}, but an observer has {one.found}"
 
     def faults_at_end(self, outages: Sequence[Outage]) -> Iterator[str]:
         """Yield what is missing after all workers have ended. Each write in doubt excuses one item or count."""
@@ -92,14 +120,16 @@ class Ledger:
         served = {one.piece for one in self.of(Served)}
         if missed := sorted({one.piece for one in self.of(Due) if _is_healthy(one, outages)} - served):
             yield f"lost work: never served, although the cluster was healthy: {some_of(missed)}"
-        if len(lost := sorted({one.piece for one in self.of(Owed)} - served)) > doubts:
+        unserved = [one for one in self.of(Owed) if one.piece not in served]
+        if len(lost := sorted({one.piece for one in unserved})) > doubts or any(one.is_observed for one in unserved):
             yield f"lost work: never served, with {doubts} writes in doubt: {some_of(lost)}"
         counts = defaultdict(set)
         for one in self.of(Counted):
             counts[one.series].add(one.number)
         skipped = [f"{name}={at}" for name, seen in counts.items() for at in range(1, max(seen)) if at not in seen]
-        if len(skipped) > doubts:
+        if len(skipped) > (doubts := doubts + sum(outage.kills for outage in outages)):
             yield f"doubled work: a count has skipped numbers, with {doubts} writes in doubt: {some_of(skipped)}"
+        yield from self._unmet_needs()
 
     def _paused_s(self, now_s: float) -> float:
         return now_s - self._progress_s if self.busy else 0.0
@@ -128,6 +158,28 @@ class Ledger:
             complete_s[one.meeting] = max(complete_s[one.meeting], one.began_s)
         if early := [one.meeting for one in self.of(Met) if one.ended_s < complete_s[one.meeting]]:
             yield f"a party went on before all had arrived: {some_of(early)}"
+
+    def _unlisted(self, outages: Sequence[Outage]) -> Iterator[str]:
+        last_s = {one.instance: one.at_s for one in self.of(Running)}  # One worker reports these, and so in order.
+        excusing = [outage for outage in outages if Unlisted.__name__ in outage.expected]
+        if dropped := [
+            one.instance
+            for one in self.of(Dropped)
+            if one.at_s < last_s.get(one.instance, 0)
+            and not any(outage.began_s <= one.at_s <= outage.ended_s for outage in excusing)
+        ]:
+            yield f"a running instance has dropped off the list: {some_of(dropped)}"
+
+    def _unmet_needs(self) -> Iterator[str]:
+        times = defaultdict(list)
+        for work in sorted(self.of(Worked), key=lambda work: work.at_s):
+            times[work.subject].append(work.at_s)
+        if unmet := [
+            f"{one.subject} by {one.ended_s:.3f} s"
+            for one in self.of(Needed)
+            if bisect_left(times[one.subject], one.began_s) >= bisect_right(times[one.subject], one.ended_s)
+        ]:
+            yield f"missing work: relied on, but not done in time: {some_of(unmet)}"
 
 
 def _is_healthy(during: Due, outages: Sequence[Outage]) -> bool:

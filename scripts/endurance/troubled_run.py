@@ -5,8 +5,12 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+import signal
+import sys
 import time
-from collections.abc import Callable, Collection
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager
 from functools import partial
 
 import click
@@ -16,20 +20,28 @@ from paxoskv.client.admin.users import govern
 from paxoskv.client.recipes.job_decisions import VANISHED
 from paxoskv.kv.permissions import ADMIN, ALLOW, ENFORCE, GIVE, READ, SET_USER, TAKE, WRITE, Action
 from paxoskv.net.passwords import make_verifier
-from scripts.cluster import PATIENCE_S, Cluster
+from scripts.cluster import NODES, PATIENCE_S, Cluster, wait_for
 from scripts.endurance.bad_work import HOLDERS, RanAgain, finished_items
 from scripts.endurance.events import Began
-from scripts.endurance.judge import STALL_S, Outage
+from scripts.endurance.judge import STALL_S, Outage, Unlisted
+from scripts.endurance.mishaps import HANG, HANG_S, MISHAP, RAISE
 from scripts.endurance.process import PASSWORD_VARIABLE, USER
 from scripts.endurance.recipe_run import RecipeRun
-from scripts.endurance.worker import DEFAULT_TTL_S
+from scripts.endurance.worker import DEFAULT_TTL_S, BadWork
 
 ROLE = "work"
 REFUSALS_S = (2.0, DEFAULT_TTL_S + 2.0)
 """Leases can outlast the first refusal, but not the second."""
+OUTAGE_S = 1.5 * DEFAULT_TTL_S
+"""For how long the whole cluster is down, or a worker is paused."""
 
-AFTER_KILL = (VANISHED, RanAgain.__name__)
-AFTER_REFUSAL = (*AFTER_KILL, "PermissionDenied", "the last good settings stay in use", "that was not recorded")
+_BROKEN_ROUND = ("BrokenBarrier", "TimeoutError")
+AFTER_RAISE = (BadWork.__name__, "BrokenBarrier")
+AFTER_HANG = (*_BROKEN_ROUND, "GuardFailed", "LeaseLost", "max_hold_s")
+AFTER_KILL = (*_BROKEN_ROUND, VANISHED, RanAgain.__name__)
+AFTER_OUTAGE = (*AFTER_KILL, "that was not recorded")
+AFTER_PAUSE = (*AFTER_OUTAGE, Unlisted.__name__)
+AFTER_REFUSAL = (*AFTER_PAUSE, "PermissionDenied", "the last good settings stay in use")
 """The exceptions and logged errors that a trouble may cause, as in `Outage.expected`."""
 
 
@@ -40,55 +52,127 @@ class TroubledRun(RecipeRun):
         super().__init__(nodes, names, seed)
         self._password = secrets.token_hex()
         self._environment = os.environ | {PASSWORD_VARIABLE: self._password}
+        self._holders = [name for name in self._names if name in HOLDERS]
+        self._endured: Counter[str] = Counter()
 
     def summary(self) -> str:
-        kills = sum(not outage.stops_calls for outage in self.outages)
-        refusals = sum(outage.expected == AFTER_REFUSAL for outage in self.outages)
-        return f"Killed workers: {kills}. Roles taken away: {refusals}."
+        return " ".join(f"{kind}: {times}." for kind, times in sorted(self._endured.items()))
 
     def _work(self) -> None:
         self._enforce_roles()
-        self._start_workers()
-        self._round(self._names, 1)
-        troubles: list[Callable[[], None]] = [partial(self._kill_leader, AFTER_KILL)]
-        troubles += [partial(self._take_role, for_s) for for_s in REFUSALS_S]
-        troubles += [partial(self._kill_holder, name) for name in self._names if name in HOLDERS]
-        self._chance.shuffle(troubles)
-        for number, trouble in enumerate(troubles, 1):
-            click.echo(f"trouble {number} of {len(troubles)}, after {len(self._faults_so_far())} faults", err=True)
-            trouble()
-            try:
-                self._round(self._names, 1)
-            finally:  # A worker may get errors until it has recovered. If that takes long, it has stalled.
-                self.outages[-1] = self.outages[-1]._replace(ended_s=time.monotonic())
+        with self._observers():
+            self._start_workers()
             self._round(self._names, 1)
-        self._end(self._names)
-        with paxoskv.sync.connect(self._nodes.endpoints, user=ADMIN, password=self._password) as kv:
+            troubles = list(self._troubles())
+            self._chance.shuffle(troubles)
+            for number, (kind, trouble) in enumerate(troubles, 1):
+                faults = len(self._faults_so_far())
+                click.echo(f"trouble {number} of {len(troubles)} ({kind}), after {faults} faults", err=True)
+                self._endure(trouble)
+                self._endured[kind] += 1
+            self._end(self._names)
+        with self._admin() as kv:
             for name in self._names:
                 for served in finished_items(kv, name):
                     self.ledgers[name].add(served)
 
-    def _kill_holder(self, name: str) -> None:
-        """Kill the next process that begins some work of a workload, and start a successor."""
+    def _troubles(self) -> Iterator[tuple[str, Callable[[], None]]]:
+        """Yield each trouble with its heading in the summary. A trouble adds one outage."""
+        yield "Killed leaders", partial(self._kill_leader, AFTER_KILL)
+        yield "Killed clusters", self._kill_cluster
+        yield "Paused clusters", self._pause_cluster
+        for for_s in REFUSALS_S:
+            yield "Roles taken away", partial(self._take_role, for_s)
+        for name in self._holders:
+            yield "Killed workers", partial(self._kill_holder, name)
+        if self._holders:
+            yield "Paused workers", partial(self._pause_holder, self._chance.choice(self._holders))
+            yield "Exceptions in each recipe", partial(self._cause, RAISE, 0, AFTER_RAISE)
+            yield "Hangs in each recipe", partial(self._cause, HANG, HANG_S, AFTER_HANG)
+
+    def _endure(self, trouble: Callable[[], None]) -> None:
+        trouble()
+        try:
+            self._round(self._names, 1)
+        finally:  # A worker may get errors until it has recovered. If that takes long, it has stalled.
+            self.outages[-1] = self.outages[-1]._replace(ended_s=time.monotonic())
+        self._round(self._names, 1)
+
+    @contextmanager
+    def _observers(self) -> Iterator[None]:
+        command = [sys.executable, "-m", "scripts.endurance.observers", self._nodes.endpoints, *self._names]
+        with self._process(command, self._environment) as process:
+            wait_for("the start of the observers", lambda: self._ready)
+            yield
+            assert process.stdin
+            process.stdin.close()
+            wait_for("the end of the observers", lambda: process.poll() is not None)
+            if process.returncode:
+                raise click.ClickException("an observer has failed; its traceback is above")
+
+    @contextmanager
+    def _outage(self, expected: tuple[str, ...], *, stops_calls: bool = True) -> Iterator[None]:
+        began_s = time.monotonic()
+        try:
+            yield
+        finally:
+            self.outages.append(Outage(began_s, time.monotonic(), expected, stops_calls))
+
+    def _kill_cluster(self) -> None:
+        with self._outage(AFTER_OUTAGE):
+            self._nodes.stop(*NODES)
+            time.sleep(OUTAGE_S)
+            for node in NODES:
+                self._nodes.start(node)
+            self._leader()
+
+    def _pause_cluster(self) -> None:
+        """Unlike a kill, this leaves the connections open, and the leader wakes up with all its deadlines passed."""
+        with self._outage(AFTER_OUTAGE):
+            _pause([self._nodes.pid(node) for node in NODES])
+            self._leader()
+
+    def _next_holder(self, name: str) -> int:
+        """Wait until a worker begins some work of a workload, and return its place."""
         self._collect()
         ledger = self.ledgers[name]
         before, until_s = len(ledger.of(Began)), time.monotonic() + STALL_S
         self._wait(lambda: len(ledger.of(Began)) > before or time.monotonic() > until_s)
         if not (began := ledger.of(Began)[before:]):
             raise click.ClickException(f"no worker of {name} has begun any work for {STALL_S:g} s")
-        place, now_s = began[-1].place, time.monotonic()
+        return began[-1].place
+
+    def _kill_holder(self, name: str) -> None:
+        """Kill a process in the middle of its work for a workload, and start a successor."""
+        place, now_s = self._next_holder(name), time.monotonic()
         self._processes.pop(place).kill()
-        self.outages.append(Outage(now_s, now_s, AFTER_KILL, stops_calls=False))
+        self.outages.append(Outage(now_s, now_s, AFTER_KILL, stops_calls=False, kills=1))
         click.echo(f"killed worker {place} in its work for {name}", err=True)
         self._start_workers()
 
+    def _pause_holder(self, name: str) -> None:
+        place = self._next_holder(name)
+        with self._outage(AFTER_PAUSE):
+            _pause([self._processes[place].pid])
+
+    def _cause(self, mishap: bytes, lasts_s: float, expected: tuple[str, ...]) -> None:
+        """Let a mishap befall the next work of each workload."""
+        keys = [f"{name}/{MISHAP}" for name in self._holders]
+        with self._outage(expected, stops_calls=False), self._admin() as kv:
+            for key in keys:
+                kv.put(key, mishap)
+            wait_for("work in every workload", lambda: all(kv.get(key).value is None for key in keys))
+            time.sleep(lasts_s)
+
     def _take_role(self, for_s: float) -> None:
         click.echo(f"taking the workers' role away for {for_s:g} s", err=True)
-        began_s = time.monotonic()
-        self._govern((TAKE, USER, ROLE))
-        time.sleep(for_s)
-        self._govern((GIVE, USER, ROLE))
-        self.outages.append(Outage(began_s, time.monotonic(), AFTER_REFUSAL))
+        with self._outage(AFTER_REFUSAL):
+            self._govern((TAKE, USER, ROLE))
+            time.sleep(for_s)
+            self._govern((GIVE, USER, ROLE))
+
+    def _admin(self) -> paxoskv.sync.Client:
+        return paxoskv.sync.connect(self._nodes.endpoints, user=ADMIN, password=self._password)
 
     def _enforce_roles(self) -> None:
         verifier = make_verifier(self._password, is_hard=False)  # On a busy machine, logins must not time out.
@@ -103,3 +187,13 @@ class TroubledRun(RecipeRun):
                 await govern(kv, *actions)
 
         asyncio.run(apply())
+
+
+def _pause(pids: Collection[int]) -> None:
+    try:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        time.sleep(OUTAGE_S)
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)

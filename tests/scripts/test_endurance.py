@@ -18,7 +18,7 @@ from paxoskv.client import recipes
 from paxoskv.client.recipes.job_decisions import VANISHED
 from scripts.endurance import bad_work, judge
 from scripts.endurance.__main__ import main
-from scripts.endurance.bad_work import BAD_WORK, finished_items
+from scripts.endurance.bad_work import BAD_WORK, HOLDERS, finished_items
 from scripts.endurance.events import MESSAGE, Counted, Done, Due, Held, Met, Owed, Raised, Rested, Served
 from scripts.endurance.judge import STALL_S, Ledger, Outage
 from scripts.endurance.troubled_run import AFTER_KILL, AFTER_REFUSAL
@@ -26,23 +26,10 @@ from scripts.endurance.worker import WORKERS, BadWork, LoggedErrors, Worker, is_
 from scripts.endurance.workloads import QUICK, WORKLOADS
 from scripts.measure.growth_units import RECIPES
 from scripts.release.__main__ import ROOT
+from tests.scripts.ledgers import IN_DOUBT, OUTAGES, counted, faults_of
 
-OUTAGES = [Outage(10, 12)]
 KILL, REFUSAL = Outage(10, 12, AFTER_KILL, stops_calls=False), Outage(10, 12, AFTER_REFUSAL)
-IN_DOUBT = Raised("w", 9, 11, "OutcomeUnknown", "", is_documented=True, is_in_doubt=True)
 NOT_APPLIED = Raised("w", 9, 11, "Unavailable", "", is_documented=True)
-
-
-def faults_of(events, outages=OUTAGES):
-    ledger = Ledger()
-    ledger.expect(sum(isinstance(event, Rested) for event in events), float("inf"))
-    for event in events:
-        ledger.add(event)
-    return [*ledger.faults_so_far(outages, 0), *ledger.faults_at_end(outages)]
-
-
-def counted(*numbers):
-    return [Counted("w", "count", number) for number in numbers]
 
 
 @pytest.mark.parametrize(
@@ -179,10 +166,10 @@ def test_an_error_that_is_only_logged_is_reported_too(record, documented):
     assert [event.is_documented for event in events] == documented
 
 
-@pytest.mark.parametrize("names", [WORKLOADS, RECIPES], ids=["endurance", "growth"])
+@pytest.mark.parametrize("names", [WORKLOADS, BAD_WORK, RECIPES], ids=["endurance", "troubles", "growth"])
 def test_no_recipe_is_left_out(names):
     results = {"Claim", "Contender", "Hit", "Item", "JobRun"}
-    assert set(recipes.__all__) - results <= {name.split(".")[0] for name in names}
+    assert set(recipes.__all__) - results <= {name.removeprefix("troubled ").split(".")[0] for name in names}
 
 
 def twice(method):
@@ -249,8 +236,8 @@ def test_a_short_run_uses_every_recipe_before_and_after_a_kill_and_the_end_of_se
         assert units[name] >= 8
         assert units[f"idle {name}"] == 2 * WORKERS
     assert all(units[name] for name in BAD_WORK)
-    assert "Killed leaders: 1." in done.stdout
-    assert "Killed workers: 3. Roles taken away: 2." in done.stdout
+    assert "Killed leaders: 1. A node was missing" in done.stdout
+    assert f"Killed clusters: 1. Killed leaders: 1. Killed workers: {len(HOLDERS)}." in done.stdout
     assert list(tmp_path.iterdir()) == []
 
 
