@@ -20,6 +20,8 @@ _SO_NWRITE = 0x1024
 """The socket option of macOS for the bytes in the send buffer. Python has no name for it."""
 _TCP_INFO = struct.Struct("=52xI64xQQ")
 """Of Linux's `tcp_info`: tcpi_last_data_recv, tcpi_bytes_acked and tcpi_bytes_received."""
+_TOTAL_RETRANS = struct.Struct("=100xI")
+"""Of the same: tcpi_total_retrans."""
 _UNSENT_BYTES_MAX = 128 << 10
 TCP_NOTSENT_LOWAT = {"linux": 25, "darwin": 0x201}.get(sys.platform)
 """The socket option that limits the unsent bytes in the kernel. A Python built for older systems lacks the name."""
@@ -37,10 +39,21 @@ class Progress(NamedTuple):
 
 def progress(transport: Transport) -> Progress | None:
     """Return the progress of a TCP connection, or None if the system does not report it."""
+    fields = _tcp_info(transport, _TCP_INFO)
+    return None if fields is None else Progress(*fields)
+
+
+def repeated_packets(transport: Transport) -> int:
+    """Return how many packets TCP has repeated on a connection, or 0 if the system does not report it."""
+    fields = _tcp_info(transport, _TOTAL_RETRANS)
+    return 0 if fields is None else fields[0]
+
+
+def _tcp_info(transport: Transport, layout: struct.Struct) -> tuple[int, ...] | None:
     sock = transport.get_extra_info("socket")
     if sys.platform == "linux" and sock is not None and sock.fileno() >= 0:
         with suppress(OSError, struct.error):
-            return Progress(*_TCP_INFO.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)))
+            return layout.unpack(sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, layout.size))
     return None
 
 

@@ -298,6 +298,13 @@ METRICS = (
         ("peer",),
     ),
     Metric(
+        "network_peer_mirrored_messages_total",
+        COUNTER,
+        "Proposals and votes that were sent to a peer twice, because the link loses packets.",
+        lambda source: {(peer,): source.mesh.mirror.sent[peer] for peer in source.mesh.links},
+        ("peer",),
+    ),
+    Metric(
         "network_peer_round_trip_time_seconds",
         HISTOGRAM,
         "Time from a heartbeat to its reply.",

@@ -92,6 +92,10 @@ class Leader:
         """Whether all recovered and proposed values are chosen."""
         return not self.recovered and not self._in_flight
 
+    def has_few_open_bytes(self) -> bool:
+        """Whether the values of all open slots together are no larger than one small value."""
+        return sum(len(flight.value) for flight in self._in_flight.values()) < NAMED_BYTES_MIN
+
     def late_voters(self, peers: Iterable[NodeId], before_s: float) -> list[NodeId]:
         """Return those of `peers` whose vote the oldest open slot lacks, if that was proposed before `before_s`."""
         oldest = self._in_flight.get(self._log.commit_slot + 1)

@@ -1238,6 +1238,13 @@ class Replica:
         """Whether that round trip is long enough for slots to overlap."""
         return self._connectivity.round_trip_s >= LONG_LINK_S
 
+    def waits_for_links(self) -> bool:
+        """Whether this node leads, and its writes wait for slow links without filling them (P83).
+
+        Many or large writes may be the cause of lost packets, and sending those twice would make that worse.
+        """
+        return not self._connectivity.has_quick_links and self._leader is not None and self._leader.has_few_open_bytes()
+
     def pause_s(self, now: float) -> float:
         """Return how soon a distant leader should propose beside its open slots; infinity if it should not.
 

@@ -10,7 +10,7 @@ from paxoskv.kv.validation import FEATURES
 from paxoskv.net import paxos_codec, peer_handshake, protocol
 from paxoskv.net.flow_control import MARK, MARKED, PIECE
 from paxoskv.net.peer_handshake import Incarnation
-from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, StateDigests, TimedMarked
+from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, Mirrored, StateDigests, TimedMarked
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
     Accept,
@@ -138,6 +138,7 @@ def peer_payloads(rng: Random, ballot: Ballot = BALLOT, slot: Slot = 1) -> list[
         (MARK, rng.randrange(1 << 20)),
         (MARKED, rng.randrange(1 << 20)),
         protocol.decode(pack(TimedMarked(rng.randrange(1 << 20), rng.getrandbits(50), rng.randrange(1 << 20)))),
+        protocol.decode(pack(Mirrored(rng.getrandbits(62), payload(Accepted(ballot, slot), rng)))),
         protocol.decode(pack(Idle(slot, rng.randrange(1000)))),
         protocol.decode(pack(StateDigests(((slot, f"{rng.getrandbits(64):016x}"),), 0))),
     ]

@@ -35,6 +35,9 @@ class Owner:
         if self.objection is not None:
             raise self.objection
 
+    def decode_copy(self, peer: int, payload: bytes) -> None:
+        raise protocol.ProtocolError("nothing is mirrored here")
+
     def on_link_down(self, peer: int) -> None:
         self.events.append(("down", peer))
 

@@ -16,6 +16,7 @@ from paxoskv.client.admin.cluster_status import Survey, ask_one
 from paxoskv.embedded.bootstrap_peer_port import FoundingPort
 from paxoskv.net.public_keys import key_in, to_pem
 from paxoskv.net.tls import KEY_IS_REVOKED, Files, client_side
+from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.process import joining
 from paxoskv.node.runtime.certificate_reload import Credentials
 from paxoskv.node.runtime.exits import NOT_YET, USAGE
@@ -143,6 +144,26 @@ async def test_a_peer_is_cut_off_in_both_directions_until_it_has_a_new_key(pair,
         await logged("peer unreachable", peer=1, reason=f"refused: {KEY_IS_REVOKED}")
         keys.replace_key(2)
         await eventually(are_connected, PATIENCE_S)
+
+
+async def test_a_revoked_peer_is_cut_off_while_it_mirrors_its_votes(pair, keys, logged, monkeypatch):
+    """P83: neither connection carries a message of that peer any more."""
+    monkeypatch.setattr("paxoskv.net.peer_link.repeated_packets", lambda transport: 1)
+    monkeypatch.setattr("paxoskv.paxos.replica.Replica.waits_for_links", lambda replica: True)
+    meshes = {}
+    monkeypatch.setattr(
+        Mesh, "start", lambda mesh, start=Mesh.start: start(meshes.setdefault(mesh.handshake.node, mesh))
+    )
+    async with Running(pair[0]), Running(pair[1]):
+        async with paxoskv.connect(pair[0].listen_client, ssl=keys.client(), timeout_s=PATIENCE_S) as kv:
+            for _ in range(3):
+                await kv.put("key", "value")
+        mesh = meshes[1]
+        assert min(mesh.mirror.sent[2], meshes[2].mirror.sent[1]) >= 3
+        keys.revoke("node-2")
+        await logged("peer connection lost", peer=2, reason=KEY_IS_REVOKED)
+        await logged("peer hung up", peer=2, reason=KEY_IS_REVOKED)
+        assert (mesh.connected, mesh.admission.inbound) == ([], {})
 
 
 async def test_with_a_separate_ca_for_clients_a_revoked_node_neither_asks_nor_is_asked(pair, keys):

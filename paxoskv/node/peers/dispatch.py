@@ -13,7 +13,7 @@ from paxoskv.net.flow_control import Pieces
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act, act_on_all
 from paxoskv.node.peers.handshake import Handshake
-from paxoskv.node.peers.messages import FORWARD, FORWARDED, Forward, Forwarded, PeerMessage, Piece, parse
+from paxoskv.node.peers.messages import FORWARD, FORWARDED, Forward, Forwarded, Mirrored, PeerMessage, Piece, parse
 from paxoskv.node.request_types import Sink, Waiter
 from paxoskv.paxos.ballot import NodeId
 
@@ -32,7 +32,12 @@ class Gone:
 
 
 class Dispatcher:
-    """The handlers of all messages. sinks: where the answers to each peer's forwarded writes go."""
+    """The handlers of all messages. sinks: where the answers to each peer's forwarded writes go.
+
+    decode_mirrored: validates the content of a mirrored message, and returns the action to take. `Mirror` sets it.
+    """
+
+    decode_mirrored: Callable[[NodeId, Mirrored], Act]
 
     def __init__(self, handshake: Handshake) -> None:
         self._handshake = handshake
@@ -104,6 +109,8 @@ class Dispatcher:
         return self._action_for(peer, message)
 
     def _action_for(self, peer: NodeId, message: PeerMessage | Forwarded) -> Act | None:
+        if type(message) is Mirrored:
+            return self.decode_mirrored(peer, message)
         if type(message) is not Forward:
             return partial(self.deliver, peer, message)
         if peer not in self.sinks:  # it could not be answered

@@ -6,6 +6,7 @@ election timeouts (TIMEOUT_S, 0.4 s). Node 1 leads at the start of each test.
 
 import pytest
 
+from paxoskv.paxos.acceptor import NAMED_BYTES_MIN
 from paxoskv.paxos.lease import LeaseTerms
 from paxoskv.paxos.messages import Heartbeat
 from paxoskv.paxos.timing import Timing
@@ -215,3 +216,20 @@ def test_a_leader_says_why_it_has_resigned():
     assert after_transfer.startswith("node 2 campaigns under ")
     assert after_step_down == "this node is stopping"
     assert after_bar == "this node's state differs from that of the majority"
+
+
+def test_only_a_leader_with_slow_links_and_few_open_bytes_waits_for_its_links():
+    """P83: only then may it mirror its proposals."""
+    cluster = SlowCluster(nodes=3)
+    assert not cluster.replica(1).waits_for_links()
+
+    cluster.slow_down(trip_s=0.15)
+    cluster.run_for(seconds=1)
+    cluster.propose(1, bytes(NAMED_BYTES_MIN // 2))
+    assert [node for node in cluster.nodes if cluster.replica(node).waits_for_links()] == [1]
+
+    # Two small values together are as large as a large one, until they are chosen.
+    cluster.propose(1, bytes(NAMED_BYTES_MIN // 2))
+    assert not cluster.replica(1).waits_for_links()
+    cluster.run_for(seconds=1)
+    assert cluster.replica(1).waits_for_links()

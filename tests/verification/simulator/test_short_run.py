@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.client.transport.session import Session
+from paxoskv.node.peers.mirror import Mirror
 from paxoskv.storage import checkpoints, journal
 from paxoskv.storage.checkpoint_framing import Checksum
 from paxoskv.verification.simulator import CATALOGUE, MARKS, draw, run_plan, run_seeds
@@ -48,3 +49,21 @@ def test_simulated_nodes_write_votes_and_checkpoints_with_xxh64(monkeypatch) -> 
         if seen >= {"old vote", "new vote", Checksum.XXH64}:
             return
     raise AssertionError(f"the nodes have written only {seen}")
+
+
+def test_copies_of_mirrored_messages_overtake_their_originals(monkeypatch) -> None:
+    """P83. The checks of a run then cover that path."""
+    seen, on_copy = set(), Mirror._on_copy
+
+    def noting(mirror, peer, number, message, seq):
+        before = mirror._early.get(peer)
+        on_copy(mirror, peer, number, message, seq)
+        seen.add(type(message).__name__ if mirror._early.get(peer) is not before else "ignored")
+
+    monkeypatch.setattr(Mirror, "_on_copy", noting)
+    for seed in range(3, 20):
+        result = run_plan(draw(seed, 3, ("delay", "reset", "kill")))
+        assert result.passed
+        if seen == {"Accept", "Accepted", "ignored"} and result.marks["message mirrored"]:
+            return
+    raise AssertionError(f"the only copies were {seen}")

@@ -12,7 +12,11 @@ from dataclasses import dataclass, replace
 from typing import Protocol
 
 from paxoskv.net.frames import HEADER_BYTES
+from paxoskv.net.protocol import decode
+from paxoskv.node.peers.messages import Mirrored
 from paxoskv.verification.simulator.world import World
+
+MIRRORED = Mirrored.__struct_config__.tag
 
 
 @dataclass(slots=True)
@@ -55,9 +59,10 @@ class Link:
     cut: "" while it works; "hold" if bytes wait for it, "drop" if whole frames are silently lost.
     mood: the current behavior. `calm` restores the one without faults.
     record: collects what dialled connections send, unless it is None.
+    troubled_writes: the writes during a fault of this link. The nodes take them for packets that TCP has repeated.
     """
 
-    __slots__ = ("bottleneck", "calm_mood", "cut", "frm", "mood", "record", "to")
+    __slots__ = ("bottleneck", "calm_mood", "cut", "frm", "mood", "record", "to", "troubled_writes")
 
     def __init__(self, world: World, frm: int, to: int, mood: LinkFaults) -> None:
         self.frm = frm
@@ -65,6 +70,7 @@ class Link:
         self.cut = ""
         self.mood = self.calm_mood = mood
         self.record: list[bytes] | None = None
+        self.troubled_writes = 0
         self.bottleneck = Bottleneck(world, self)
 
     def calm(self) -> None:
@@ -96,6 +102,12 @@ def tag_of(frame: bytes) -> int:
     if len(frame) < HEADER_BYTES + 2 or frame[HEADER_BYTES] & 0xF0 != 0x90 or frame[HEADER_BYTES + 1] > 0x7F:
         return 0
     return frame[HEADER_BYTES + 1]
+
+
+def kind_of(frame: bytes) -> int:
+    """Return the tag of a whole frame, or that of the message which it mirrors. No message escapes a fault that way."""
+    tag = tag_of(frame)
+    return int(decode(frame[HEADER_BYTES:])[-1][1]) if tag == MIRRORED else tag
 
 
 def flip_bit(data: bytes, bit: int) -> bytes:

@@ -110,6 +110,10 @@ class Network:
         elif "wait to be read" in reason:
             self._marks.hit("slow reader cut off")
 
+    def on_copy(self) -> None:
+        """A node sends the copy of a mirrored message."""
+        self._marks.hit("message mirrored")
+
     def on_timeout(self) -> None:
         """A kernel has given up a connection."""
         self._marks.hit("connection timed out")

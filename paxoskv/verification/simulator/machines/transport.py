@@ -7,7 +7,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from paxoskv.verification.simulator.machines.links import Link, LinkFaults, flip_bit, frames_in, tag_of
+from paxoskv.verification.simulator.machines.links import (
+    MIRRORED,
+    Link,
+    LinkFaults,
+    flip_bit,
+    frames_in,
+    kind_of,
+    tag_of,
+)
 
 if TYPE_CHECKING:
     import asyncio
@@ -96,6 +104,10 @@ class Transport:
         if self.is_closed:
             return
         mood = self.link.mood
+        if self.link.cut or mood is not self.link.calm_mood:
+            self.link.troubled_writes += 1
+        if not self.is_dialled and tag_of(data) == MIRRORED:
+            self._network.on_copy()
         if self.link.record is not None and self.is_dialled:
             self.link.record.append(data)
         if mood.meddles:
@@ -233,13 +245,13 @@ class Transport:
         """Apply the faults of the mood to every frame. Unaffected frames stay in order."""
         rng = self._network.rng
         for frame in frames_in(data):
+            tag = kind_of(frame)
             if mood.corrupt and rng.random() < mood.corrupt:
                 frame = flip_bit(frame, rng.randrange(8 * len(frame)))
             if mood.duplicate and rng.random() < mood.duplicate:
                 self.inject(frame, rng.random() * rng.choice((0.01, 0.1, _LATE_S_MAX)))
             if mood.loss and rng.random() < mood.loss:
                 continue
-            tag = tag_of(frame)
             for _ in range(mood.copies if tag in mood.copied_tags else 0):
                 self.inject(frame, mood.copied_s * rng.uniform(0.5, 1.5))
             if tag in mood.held_tags:

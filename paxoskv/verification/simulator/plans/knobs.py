@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
 from importlib import import_module
+from operator import attrgetter
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -137,6 +138,8 @@ def turned(settings: Mapping[str, float], limits: Mapping[str, int], world: Worl
         **settings,
         "paxoskv.storage.records.XXH64_BYTES_MIN": XXH64_BYTES_MIN,
         "paxoskv.net.peer_link.random": world.rng("links' own"),
+        "paxoskv.net.peer_link.repeated_packets": attrgetter("link.troubled_writes"),
+        "paxoskv.node.peers.mirror.randbits": world.rng("mirrors' own").getrandbits,
         "paxoskv.node.keys.write_forwarding.random": world.rng("forwards' own"),
         **{f"paxoskv.{place}.Dialler": SimulatedDialler for place in _DIALLING},
         "paxoskv.node.config.KvLimits": partial(KvLimits, **limits),

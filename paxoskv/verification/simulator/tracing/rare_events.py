@@ -126,6 +126,7 @@ MARKS: dict[str, str] = {
     "node gone for good": "a node is lost with its disk, and the members continue without it",
     "damaged frame": "a connection is closed for a frame that fails its checksum",
     "connection superseded": "a peer connects anew while its former connection stands",
+    "message mirrored": "a proposal or a vote is sent on both connections between two nodes (P83)",
     "connection timed out": "a kernel gives up a connection whose bytes are not acknowledged",
     "slow reader cut off": "the send queue of a connection exceeds its limit",
     "stranger refused": "a connection does not come from a member of the cluster",

@@ -1,0 +1,32 @@
+"""The kernel reports the packets that TCP has repeated."""
+
+import ctypes
+import socket
+import struct
+from types import SimpleNamespace
+
+import pytest
+
+from paxoskv.internal.tcp_progress import repeated_packets
+from tests.support import LOOPBACK, eventually
+
+SO_ATTACH_FILTER = 26
+DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
+"""A packet filter with the one instruction "return 0"."""
+
+
+@pytest.mark.linux
+async def test_only_a_packet_that_was_lost_counts():
+    with socket.create_server((LOOPBACK, 0)) as server, socket.create_connection(server.getsockname()) as sender:
+        transport = SimpleNamespace(get_extra_info={"socket": sender}.get)
+        with server.accept()[0] as receiver:
+            sender.sendall(b"a")
+            assert (receiver.recv(1), repeated_packets(transport)) == (b"a", 0)
+            program = ctypes.create_string_buffer(DROP_ALL)
+            receiver.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
+            sender.sendall(b"b")
+            await eventually(lambda: repeated_packets(transport) > 0)
+
+
+def test_a_connection_without_a_socket_has_repeated_nothing():
+    assert repeated_packets(SimpleNamespace(get_extra_info={}.get)) == 0
