@@ -13,7 +13,7 @@ import click
 import msgspec
 
 import paxoskv
-from scripts.measure import distance, growth, loads, locks, overload, page, recovery, size, whole_run
+from scripts.measure import bad_links, distance, growth, loads, locks, overload, page, recovery, size, whole_run
 from scripts.measure.growth_units import RECIPES
 from scripts.measure.meters import require_proc
 from scripts.measure.results import Table
@@ -28,6 +28,12 @@ dir_option = click.option(
 )
 etcd_option = click.option(
     "--etcd", envvar="REFERENCE_ETCD", default="etcd", metavar="PROGRAM", help="Default: $REFERENCE_ETCD, or etcd."
+)
+beside_option = click.option(
+    "--beside",
+    type=click.Path(exists=True, dir_okay=False, executable=True),
+    metavar="PYTHON",
+    help="The interpreter of another build of paxoskv, which takes turns too.",
 )
 rounds_option = click.option("--rounds", type=click.IntRange(1, 100), help="Default: as many as for the page.")
 seconds_option = click.option(
@@ -64,12 +70,7 @@ def _comparison_command(name: str, comparison: loads.Comparison) -> None:
         metavar="OP:CLIENTS[:BYTES][:tls]",
         help=f"Repeatable. OP: {', '.join(OPERATIONS)}. tls adds TLS and users. Default: {comparison.rows}.",
     )
-    @click.option(
-        "--beside",
-        type=click.Path(exists=True, dir_okay=False, executable=True),
-        metavar="PYTHON",
-        help="The interpreter of another build of paxoskv, which takes turns too.",
-    )
+    @beside_option
     @click.option("--rival/--no-rival", "has_rival", default=True, help=f"Whether {comparison.rival} takes turns.")
     @click.option(
         "--instructions",
@@ -131,8 +132,24 @@ def size_command(keys: int, has_rival: bool, rounds: int | None, etcd: str, pare
 @dir_option
 @output_option
 def distance_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
-    """Measure long and bad links, slow syncs and a silent leader, in about 12 minutes. --scene chooses some of them."""
+    """Measure long links, slow syncs and a silent leader, in a few minutes. --scene chooses some of them."""
     _show(distance.measure(rounds=rounds or distance.ROUNDS, etcd=etcd if has_rival else None, **options), output)
+
+
+@main.command("bad-links")
+@click.option(
+    "--scene", "scenes", type=click.Choice(list(bad_links.SCENES)), multiple=True, default=[*bad_links.SCENES]
+)
+@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether etcd takes turns.")
+@beside_option
+@rounds_option
+@click.option("--seconds", type=click.FloatRange(0.05, 600), help="Of each turn. Default: as long as for the page.")
+@etcd_option
+@dir_option
+@output_option
+def bad_links_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
+    """Measure links that lose packets or are full, with real TCP. It needs root. --scene chooses some of them."""
+    _show(bad_links.measure(rounds=rounds or bad_links.ROUNDS, etcd=etcd if has_rival else None, **options), output)
 
 
 @main.command("overload")
@@ -214,15 +231,16 @@ def growth_command(
     help="Repeatable. Measure only these tables, and keep the others.",
 )
 @keys_option
+@beside_option
 @rounds_option
 @seconds_option
 @etcd_option
 @dir_option
 def page_command(stored: bool, resumes: bool, names: tuple[str, ...], keys: int, **options: Any) -> None:
-    """Measure for one to two hours, and write all figures of docs/speed.md, its chart, and the README's claim.
+    """Measure for about two hours, and write all figures of docs/speed.md, its chart, and the README's claim.
 
     The run stops if other programs use the machine. An interrupted run changes none of those files, and leaves its
-    finished steps in build/measure.json.
+    finished steps in build/measure.json. The figures of --beside are stored, but the page does not show them.
     """
     if not stored:
         results = whole_run.measure(loads.Options(**options), keys, resumes, names or page.HEADINGS)

@@ -1,4 +1,4 @@
-"""What long and bad links, slow syncs and a silent leader cost, beside etcd. Less is better in every row.
+"""What long links, slow syncs and a silent leader cost, beside etcd. Less is better in every row.
 
 The far node is cut off while clients write 50 MB, which take at least 4 s on its link. If they also overwrite those
 keys, both stores usually send all 100 MB. If they write 100 MB and delete half, the near nodes are defragmented:
@@ -32,15 +32,13 @@ from paxoskv.launcher.ports import LOOPBACK, Ports
 from paxoskv.verification.testbed.links.link_faults import HEALTHY, Disturbance
 from scripts.cluster import NODES, PATIENCE_S
 from scripts.etcd.tools import program
-from scripts.measure import bad_links, hosts
 from scripts.measure.distant_cluster import Command, DistantCluster, distant_cluster, etcd_command, paxoskv_command
 from scripts.measure.loads import etcd_label
 from scripts.measure.recovery import CALM_S
 from scripts.measure.results import OURS, Table, rounded
 
 ROUNDS = 2
-PROXIED = ("trips", "catch-up", "syncs", "burst", "silence")
-SCENES = (*PROXIED, "bad-links")
+SCENES = ("trips", "catch-up", "syncs", "burst", "silence")
 TRIPS_MS = (2, 30, 150)
 FAR = Disturbance(delay_ms=75, bytes_per_s=12_500_000)
 NARROW = Disturbance(bytes_per_s=2_000_000)
@@ -77,9 +75,6 @@ def measure(parent: Path, rounds: int, etcd: str | None, scenes: Collection[str]
     """Play the scenes with a new cluster for each side and round. Raises: ClickException, also if a call fails."""
     if "syncs" in scenes:
         require_programs()
-    if "bad-links" in scenes and (why := hosts.why_unavailable()):
-        click.echo(f"The scenes with bad links are skipped: {why}.", err=True)
-        scenes = [scene for scene in scenes if scene in PROXIED]
     table = Table({OURS: OURS})
     commands: dict[str, Command] = {OURS: partial(paxoskv_command, sys.executable)}
     if etcd is not None:
@@ -107,9 +102,6 @@ def measure(parent: Path, rounds: int, etcd: str | None, scenes: Collection[str]
                     asyncio.run(play(side, [partial(_burst, uses_own_client=side == OURS)], flags))
             if "silence" in scenes:
                 asyncio.run(play(side, [partial(_silence, uses_own_client=side == OURS)], SAME_ELECTIONS[side]))
-            if "bad-links" in scenes:
-                for row, value in bad_links.rows(parent, None if side == OURS else etcd):
-                    record(side, row, value)
         except (RpcError, paxoskv.PaxoskvError, TimeoutError) as error:
             raise click.ClickException(f"{side} has failed in a scene: {error!r}") from None
     return table

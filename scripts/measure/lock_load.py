@@ -80,6 +80,11 @@ def _turns() -> Iterator[tuple[str, Iterator[None]]]:
         yield operation, calls(float(seconds))
 
 
+async def _paxoskv_asyncio(endpoints: str) -> None:
+    async with import_module("paxoskv").connect(endpoints, timeout_s=60) as kv:
+        await _take_turns({"put": lambda: kv.put("key", VALUE), "get": lambda: kv.get("key")}, nullcontext)
+
+
 async def _etcd(endpoint: str) -> None:
     host, port = endpoint.split(":")
     async with import_module("aetcd").Client(host, int(port)) as etcd:
@@ -158,7 +163,7 @@ async def _take_turns(
 
 def main(store: str, endpoints: str) -> None:
     """Take turns until stdin ends."""
-    if asynchronous := {"etcd": _etcd, "nats": _nats}.get(store):
+    if asynchronous := {"paxoskv-asyncio": _paxoskv_asyncio, "etcd": _etcd, "nats": _nats}.get(store):
         asyncio.run(asynchronous(endpoints))
         return
     put, get, new_lock = {"paxoskv": _paxoskv, "zookeeper": _zookeeper, "redis": _redis}[store](endpoints)

@@ -1,4 +1,4 @@
-"""Locks from Python: our blocking client beside the usual clients of etcd, ZooKeeper, NATS and one Redis."""
+"""Calls from Python: our clients beside the usual clients of etcd, ZooKeeper, NATS and one Redis."""
 
 from __future__ import annotations
 
@@ -33,6 +33,8 @@ ROWS = {
     "try a lock that is taken": ("refuse", 1),
 }
 """The operation of each row, and how many processes repeat it."""
+AWAITED_ROWS = {"put, with the asyncio client": "put", "get, with the asyncio client": "get"}
+"""The rows of our asyncio client, each with the row that supplies its operation and the figures of the rivals."""
 CLIENTS = {"etcd": "aetcd", "zookeeper": "kazoo", "nats": "nats", "redis": "redis"}
 PACKAGES = CLIENTS | {"nats": "nats-py"}
 ZOOKEEPER = Path("/usr/share/java/zookeeper.jar")
@@ -47,12 +49,16 @@ def measure(parent: Path, rounds: int, seconds: float, etcd: str, rivals: Sequen
     labels["etcd"] = f"aetcd on {etcd_label(etcd)}" if "etcd" in rivals else ""
     labels["nats"] = f"nats-py on NATS {nats_cluster.version()}" if "nats" in rivals else ""
     table = Table({side: labels[side] for side in (OURS, *rivals)}, title="per second")
-    table.rows = {row: {side: [] for side in table.labels} for row in ROWS}
+    table.rows = {row: {side: [] for side in table.labels} for row in ROWS | AWAITED_ROWS}
     with ExitStack() as stack:
-        loads = {side: _loads(stack, side, _start(stack, side, parent, etcd)) for side in table.labels}
+        endpoints = {side: _start(stack, side, parent, etcd) for side in table.labels}
+        loads = {side: _loads(stack, side, endpoints[side], CONTENDERS) for side in table.labels}
+        awaited = _loads(stack, "paxoskv-asyncio", endpoints[OURS], 1)
         for number in range(1 + rounds):  # the first round warms up, which Java needs most
             for side, processes in loads.items():
                 rates = {row: _turn(processes[:count], op, seconds) for row, (op, count) in ROWS.items()}
+                for row, like in AWAITED_ROWS.items():
+                    rates[row] = _turn(awaited, ROWS[like][0], seconds) if side == OURS else rates[like]
                 for row, rate in rates.items() if number else ():
                     table.rows[row][side].append({"value": float(f"{rate:.4g}")})
     return table
@@ -76,9 +82,9 @@ def _turn(processes: Loads, operation: str, seconds: float) -> float:
     return sum(float(_read_line(process)) for process in processes)
 
 
-def _loads(stack: ExitStack, side: str, endpoints: str) -> Loads:
+def _loads(stack: ExitStack, side: str, endpoints: str, count: int) -> Loads:
     command = sys.executable, str(HERE / "lock_load.py"), side, endpoints
-    processes = [stack.enter_context(_process(*command)) for _ in range(CONTENDERS)]
+    processes = [stack.enter_context(_process(*command)) for _ in range(count)]
     for process in processes:
         _read_line(process)
     return processes

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from scripts.measure import busy, distance, loads, locks, overload, page, recovery, size
+from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, recovery, size
 from scripts.measure.results import Results, Table
 from scripts.measure.rigs import Work, go_program
 
@@ -43,6 +43,7 @@ def steps(options: loads.Options, keys: int) -> Iterator[Step]:
     yield Step("recovery", None, partial(recovery.measure, parent, rounds or recovery.ROUNDS))
     yield Step("size", None, partial(size.measure, parent, keys, rounds or size.ROUNDS, etcd))
     yield Step("distance", None, partial(distance.measure, parent, rounds or distance.ROUNDS, etcd))
+    yield Step("bad-links", None, partial(bad_links.measure, parent, rounds or bad_links.ROUNDS, etcd, options.beside))
 
 
 def measure(options: loads.Options, keys: int, resumes: bool, names: Collection[str]) -> Results:
@@ -101,5 +102,7 @@ def _require_programs(etcd: str, names: Collection[str]) -> None:
         size.require_programs()
     if "distance" in names:
         distance.require_programs()
+    if "bad-links" in names:
+        bad_links.require_hosts()
     if any(name in names for name in page.LOADS):
         go_program()

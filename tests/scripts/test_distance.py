@@ -1,9 +1,11 @@
 """The scenes of distance really delay what they say, with real nodes."""
 
 import shutil
+import sys
 
 import pytest
 
+from scripts.etcd.tools import Missing
 from scripts.measure import bad_links, distance, hosts
 from scripts.measure.results import OURS
 
@@ -13,7 +15,7 @@ from scripts.measure.results import OURS
 def test_no_scene_is_faster_than_its_link_or_its_disk(tmp_path, monkeypatch):
     monkeypatch.setattr(distance, "TRIPS_MS", (30,))
     monkeypatch.setattr(distance, "KEYS", 250)
-    table = distance.measure(tmp_path, 1, etcd=None, scenes=distance.PROXIED)
+    table = distance.measure(tmp_path, 1, etcd=None)
     for row in (
         "30 ms apart: put, round trips",
         "one far node: put at that node, round trips",
@@ -25,20 +27,37 @@ def test_no_scene_is_faster_than_its_link_or_its_disk(tmp_path, monkeypatch):
     assert not list(tmp_path.iterdir())
 
 
-@pytest.mark.long
-@pytest.mark.root
-def test_downloads_really_fill_the_queues_of_the_links(tmp_path, monkeypatch):
+@pytest.fixture
+def play(tmp_path):
+    """Return a function that plays one scene of bad links, and returns a function for its figures."""
     if why := hosts.why_unavailable():
         pytest.skip(f"no hosts: {why}")
-    title = "downloads fill the links"
-    monkeypatch.setattr(bad_links, "SCENES", {title: bad_links.SCENES[title]})
-    monkeypatch.setattr(bad_links, "SECONDS", 10)  # TCP lengthens a queue by only 50 ms each second.
-    table = distance.measure(tmp_path, 1, etcd=None, scenes=["bad-links"])
-    assert table.spread(f"{title}: 99th percentile of a put, ms", OURS, "value").median >= 300
-    assert not list(tmp_path.iterdir())
+
+    def play(title, seconds, beside=None):
+        table = bad_links.measure(tmp_path, 1, None, beside, [title], seconds)
+        assert not list(tmp_path.iterdir())
+        return lambda figure, side=OURS: table.spread(f"{title}: {figure}", side, "value").median
+
+    return play
 
 
-def test_bad_links_are_skipped_visibly_if_there_can_be_no_hosts(tmp_path, monkeypatch, capsys):
+@pytest.mark.long
+@pytest.mark.root
+def test_downloads_really_fill_the_queues_of_the_links(play):
+    figure = play("downloads fill the links", 10)  # TCP lengthens a queue by only 50 ms each second.
+    assert figure(bad_links.TAIL) >= 300
+
+
+@pytest.mark.long
+@pytest.mark.root
+def test_another_build_takes_turns_and_each_put_crosses_both_links(play):
+    figure = play("1 Mbit/s at 150 ms", 1, beside=sys.executable)
+    for side in (OURS, "beside"):
+        assert 150 <= figure(bad_links.MEDIAN, side) <= figure(bad_links.TAIL, side)
+        assert figure(bad_links.SENT, side) > 256
+
+
+def test_bad_links_are_refused_at_once_if_there_can_be_no_hosts(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", "")
-    assert distance.measure(tmp_path, 1, etcd=None, scenes=["bad-links"]).rows == {}
-    assert "skipped: they need Linux, root" in capsys.readouterr().err
+    with pytest.raises(Missing, match="they need Linux, root"):
+        bad_links.measure(tmp_path, 1, etcd=None)

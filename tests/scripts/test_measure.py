@@ -19,7 +19,7 @@ import pytest
 from click.testing import CliRunner
 
 from scripts.etcd.tools import Missing, etcd_source
-from scripts.measure import busy, distance, loads, locks, overload, page, recovery, size, whole_run
+from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, recovery, size, whole_run
 from scripts.measure.__main__ import main
 from scripts.measure.chart import AXIS_LEFT, AXIS_RIGHT, chart
 from scripts.measure.loads import COMPARISONS
@@ -125,6 +125,25 @@ def test_the_page_shows_two_rounds_as_they_were_and_omits_no_weak_row():
         "| wild: put, ms | 4,700 and 1,890 | 2,160 and 5,000 | **2.17** and **0.38** |",
         "| wild: failed calls | 23 and 0 | 0 and 176 | |",
         "| close: put, ms | 1.03 and 1.04 | 1 and 1 | **1.03** and **1.04** |",
+    ]
+
+
+def test_the_page_shows_every_failure_on_lossy_links_but_no_control_and_no_other_build():
+    def turns(*ours):
+        rounds = {"paxoskv": ours, "etcd": (100, 100, 100), "beside": (7, 7, 7)}
+        return {side: [{"value": one} for one in values] for side, values in rounds.items()}
+
+    rows = {
+        "5% loss at 150 ms: median of a put, ms": turns(80, 90, 70),
+        "5% loss at 150 ms: failed calls": turns(0, 3, 0),
+        "5% loss at 150 ms: elections": turns(0, 0, 0),
+        "20% loss at 30 ms: sent by the leader for a put, bytes": turns(200, 200, 200),
+        "1 Mbit/s at 150 ms: median of a put, ms": turns(200, 200, 200),
+    }
+    lines = page.published("bad-links", Table(DISTANCE.labels | {"beside": "other build"}, rows)).splitlines()[2:]
+    assert [" ".join(line.split()) for line in lines] == [
+        "| 5% loss at 150 ms: median of a put, ms | 80.0 | 100 | **0.80** (0.70 to 0.90) |",
+        "| 5% loss at 150 ms: failed calls | 0, 3 and 0 | 100, 100 and 100 | |",
     ]
 
 
@@ -287,8 +306,8 @@ def run(stored, machine, tmp_path, monkeypatch):
 
     names = {comparison: name for name, comparison in COMPARISONS.items()}
     monkeypatch.setattr(loads, "measure", lambda comparison, options: take(names[comparison], str(*options.rows)))
-    for module in (locks, overload, recovery, size, distance):
-        name = module.__name__.rpartition(".")[2]
+    for module in (locks, overload, recovery, size, distance, bad_links):
+        name = module.__name__.rpartition(".")[2].replace("_", "-")
         monkeypatch.setattr(module, "measure", lambda *_, name=name: take(name))
     monkeypatch.setattr(whole_run, "_require_programs", lambda etcd, names: None)
     monkeypatch.setattr(page, "machine", lambda seconds: stored.machine | {"commit": made.commit, "version": "9.9"})
@@ -395,7 +414,7 @@ def test_a_disturbed_run_changes_no_page_and_can_be_resumed_on_the_same_commit(r
     assert "had another commit" in run.invoke("--resume").output
     run.commit = "0123abcd"
     assert run.invoke("--resume").exit_code == 0
-    assert run.taken == [("recovery", None), ("size", None), ("distance", None)]
+    assert run.taken == [("recovery", None), ("size", None), ("distance", None), ("bad-links", None)]
     assert run.page() != before
 
 
@@ -451,7 +470,7 @@ def test_single_figures_are_measured(measure, arguments):
 @pytest.mark.skipif(not (shutil.which("nats-server") and find_spec("nats")), reason="needs nats-server and nats-py")
 def test_every_call_from_python_is_measured_beside_nats(measure):
     rows = measure("locks", "--seconds=0.1", "--rival=nats")
-    assert list(rows) == list(locks.ROWS)
+    assert list(rows) == [*locks.ROWS, *locks.AWAITED_ROWS]
     assert all(row["nats"]["value"]["median"] > 0 for row in rows.values())
 
 

@@ -39,7 +39,7 @@ def test_every_etcd_has_the_snapshot_count_of_newer_versions(first_command, tmp_
         lambda stack: stack.enter_context(size._cluster(tmp_path, 1, "etcd")),
         lambda stack: locks._start(stack, "etcd", tmp_path, "etcd"),
     ]
-    for command in [*map(first_command, starts), bad_links._command("etcd", 1, tmp_path)]:
+    for command in [*map(first_command, starts), bad_links._command("etcd", "etcd", 1, tmp_path)]:
         assert "--snapshot-count=10000" in command
 
 
