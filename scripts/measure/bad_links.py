@@ -35,8 +35,8 @@ from scripts.measure.loads import etcd_label
 from scripts.measure.results import OURS, Table, rounded, shortened
 
 ROUNDS = 3
-WARM_UP_SHARE = 0.15
-"""Before a turn, the load runs for this share of its time, so that TCP and the stores can adapt to the links."""
+WARM_UP_S = 3.0
+"""The load runs this long before a turn, or as long as a shorter turn, so that TCP and the stores adapt to the links."""
 PAUSE_S_MAX = 0.1
 TIMEOUT_S = 5.0
 TTL_S = 10
@@ -216,7 +216,7 @@ async def _play(clusters: Sequence[_Cluster], scene: Scene) -> dict[str, float]:
         async def terms() -> int:
             return sum([(await call(load.channel, STATUS, Empty())).raftTerm for load in loads])
 
-        terms_before, warm_up_s = await terms(), WARM_UP_SHARE * scene.seconds
+        terms_before, warm_up_s = await terms(), min(WARM_UP_S, scene.seconds)
         for cluster in clusters:
             cluster.made.set_weather(scene.weather)
         running_loads = asyncio.gather(*(load.run(scene, warm_up_s + scene.seconds) for load in loads))

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from scripts.mutants.mutant import Mutant
 
-COPIED = ("paxoskv", "tests", "scripts", "pyproject.toml")
+COPIED = ("paxoskv", "tests", "scripts", "docs", "pyproject.toml")
 SETTINGS = ["-q", "-x", "--tb=line", "-p", "no:cacheprovider", "--hypothesis-seed=0"]
 HANGS_S = 60.0
 """A single test that takes so long hangs; the slowest takes a few seconds."""

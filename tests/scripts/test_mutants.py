@@ -53,6 +53,7 @@ SAFETY_RULES = {
         80,
         81,
         82,
+        83,
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""

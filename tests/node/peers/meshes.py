@@ -108,7 +108,7 @@ class Peer:
     def __init__(self) -> None:
         self.answer = frame(HELLO.encode())
         self.got: list[tuple[Any, ...]] = []
-        self.port = 0
+        self.hellos = self.port = 0
         self._writers: set[asyncio.StreamWriter] = set()
 
     @property
@@ -127,6 +127,7 @@ class Peer:
                         self.got.append(protocol.decode(payload))
                     else:
                         greeted = True
+                        self.hellos += 1
                         writer.write(self.answer)
         except ConnectionError:
             return

@@ -156,12 +156,12 @@ async def test_originals_go_on_when_the_connection_of_the_copies_dies(node: Node
 
 async def test_a_copy_behind_a_welcome_that_is_refused_does_not_count(node: Node, peer: Peer, wire: Wire):
     """P3: another directory answers at the member's address."""
-    peer.answer = frame(replace(NEW, incarnation="other").encode()) + vote(2)
-    traffic = node.mesh.links[2].traffic
-    expected_bytes = traffic.received_bytes + len(peer.answer)
+    peer.answer = b""
     peer.cut()
-    await eventually(lambda: traffic.received_bytes >= expected_bytes)
-    assert votes(node) == [1]
+    await eventually(lambda: ("broken", 2) in node.heard and peer.hellos == 2)
+    await arrive(node, wire, vote(2))
+    await arrive(node, peer, frame(replace(NEW, incarnation="other").encode()), vote(3))
+    assert votes(node) == [1, 2]
 
 
 async def test_a_removed_member_is_heard_on_neither_connection(node: Node, peer: Peer, wire: Wire):
