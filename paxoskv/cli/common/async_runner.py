@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 from paxoskv.cli.common.options import ClientOptions
-from paxoskv.cli.common.signals import break_stalled_output, handlers_restored, stop_signals
+from paxoskv.cli.common.signals import discard_stalled_output, handlers_restored, stop_signals
 from paxoskv.client import Client, connect
 from paxoskv.client.transport.lease_keepalive import LOSS_LOGGER
 
@@ -71,7 +71,7 @@ def call_on_signal(number: signal.Signals, callback: Callable[[], object]) -> No
     asyncio.get_running_loop().add_signal_handler(number, callback)
     if number != signal.SIGINT:
         # The loop learns of signals through `signal.set_wakeup_fd`, whichever handler Python calls.
-        signal.signal(number, lambda *_: break_stalled_output())
+        signal.signal(number, lambda *_: discard_stalled_output())
 
 
 def run_fast(work: Coroutine[Any, Any, Result]) -> Result:

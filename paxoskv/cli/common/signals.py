@@ -36,7 +36,7 @@ def run_to_end(work: Callable[[], Result]) -> Result:
 
     def end(number: int, _: object) -> None:
         nonlocal first_s
-        break_stalled_output()
+        discard_stalled_output()
         if not first_s:
             first_s = time.monotonic()
             raise _Ended(number)
@@ -52,16 +52,15 @@ def run_to_end(work: Callable[[], Result]) -> Result:
         raise
 
 
-def break_stalled_output() -> None:
-    """Make writes to stdout or stderr fail, as if its reader had left, if it has no room now.
+def discard_stalled_output() -> None:
+    """Discard all further writes to stdout or stderr if it has no room now.
 
     The handler of a stop signal calls this, because a command that waits for a reader can neither clean up nor exit.
+    The writes do not fail, so the command stops in its usual way, and with its usual exit code.
     """
     for fd in {1, 2}.difference(select.select([], [1, 2], [], 0)[1]):
-        reader, writer = os.pipe()
-        os.close(reader)
-        os.dup2(writer, fd)
-        os.close(writer)
+        with open(os.devnull, "wb") as null:
+            os.dup2(null.fileno(), fd)
 
 
 def _die(number: int) -> None:
@@ -77,7 +76,7 @@ def interruptible() -> Iterator[None]:
     """Make `stop_signals` raise KeyboardInterrupt in a block outside `run_loop`, so that it can undo its work."""
 
     def interrupt(*_: object) -> None:
-        break_stalled_output()
+        discard_stalled_output()
         raise KeyboardInterrupt
 
     with handlers_restored():

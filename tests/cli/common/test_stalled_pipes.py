@@ -13,8 +13,8 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.common.async_runner import run_loop
-from tests.cli.conftest import Shell, Spawn, ending
-from tests.support import eventually
+from tests.cli.conftest import PATIENCE_S, Shell, Spawn, ending
+from tests.support import PortLease, eventually
 
 LARGE = "v" * 120_000
 """More than a pipe holds."""
@@ -29,8 +29,12 @@ def pipe() -> Iterator[int]:
     os.close(writer)
 
 
+def has_room(pipe: int) -> bool:
+    return bool(select.select([], [pipe], [], 0)[1])
+
+
 async def until_full(pipe: int) -> None:
-    await eventually(lambda: not select.select([], [pipe], [], 0)[1], within_s=60)
+    await eventually(lambda: not has_room(pipe), within_s=60)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGKILL])
@@ -47,9 +51,12 @@ async def test_a_signal_ends_a_stalled_backup_and_leaves_no_copy(
     assert ((await ending(process))[0], os.listdir(scratch)) == (-number, [])
 
 
-@pytest.mark.parametrize("line", ["elect --listen e", "get large", "range large -o json", "export"])
+@pytest.mark.parametrize(
+    ("line", "code"),
+    [("elect --listen e", 130), *((line, -signal.SIGTERM) for line in ("get large", "range large -o json", "export"))],
+)
 async def test_sigterm_ends_a_command_that_waits_for_its_reader(
-    shell: Shell, spawn: Spawn, pipe: int, line: str
+    shell: Shell, spawn: Spawn, pipe: int, line: str, code: int
 ) -> None:
     """Its messages go into the same pipe."""
     shell.seed({b"large": LARGE.encode()})
@@ -58,7 +65,21 @@ async def test_sigterm_ends_a_command_that_waits_for_its_reader(
     process = await spawn(*line.split(), stdout=pipe, stderr=pipe)
     await until_full(pipe)
     process.terminate()
-    assert (await ending(process))[0] != 0
+    assert (await ending(process))[0] == code
+
+
+async def test_a_local_cluster_stops_as_usual_although_its_reader_has_stalled(
+    spawn: Spawn, pipe: int, ports: PortLease, tmp_path: Path
+) -> None:
+    """A service manager would take any other exit code for a failure."""
+    where = "--dir", str(tmp_path / "cluster"), "--base-port", str(ports.base(nodes=1))
+    process = await spawn("cluster", "up", "--nodes", "1", *where, stdout=pipe)
+    while b"Ctrl-C stops it" not in (message := await asyncio.wait_for(process.stderr.readline(), PATIENCE_S)):
+        assert message, "the command has ended"
+    while has_room(pipe):
+        os.write(pipe, bytes(select.PIPE_BUF))
+    process.terminate()
+    assert (await ending(process))[0] == 0
 
 
 @pytest.mark.parametrize("shares_streams", [False, True])
