@@ -20,6 +20,8 @@ from typing import IO, Any, Protocol
 
 UTF_8 = ("utf-8", "utf-8-sig")
 LINE_BYTES_MAX = 256 << 20
+_WHOLE_BYTES_MAX = 16 << 20
+"""A smaller file in UTF-16 or UTF-32 is converted as a whole, so that no line of a damaged script is run."""
 _CHUNK_BYTES = 64 << 10
 TYPOGRAPHIC_QUOTES = "“”„‟‘‚‛«»"
 """The characters that editors substitute for " and '. The character ’ is omitted, because it is usually an apostrophe.
@@ -75,7 +77,12 @@ def bounded_lines(file: IO[bytes]) -> Iterator[bytes]:
         return line
 
     first = readline()
-    yield from _converted_lines(first, file) if _is_wide(first) else _lines_from(first, readline)
+    if not _is_wide(first):
+        yield from _lines_from(first, readline)
+    elif len(beginning := first + file.read(_WHOLE_BYTES_MAX)) < _WHOLE_BYTES_MAX:
+        yield from io.BytesIO(to_utf8(beginning))
+    else:
+        yield from _converted_lines(beginning, file)
 
 
 def _is_wide(first: bytes) -> bool:

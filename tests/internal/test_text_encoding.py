@@ -107,13 +107,22 @@ def test_the_end_of_a_terminal_is_asked_for_once(typed: bytes) -> None:
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
 def test_the_bound_is_for_a_line_and_not_for_the_file(monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
     monkeypatch.setattr(text_encoding, "LINE_BYTES_MAX", 100)
+    monkeypatch.setattr(text_encoding, "_WHOLE_BYTES_MAX", 10)
     line = "put \u010a \U0001f40a\r\n"  # In UTF-16, both characters contain the byte of a line break.
     assert list(bounded_lines(io.BytesIO((line * 50).encode(encoding)))) == [line.encode()] * 50
     with pytest.raises(NotText, match="read at once"):
         list(bounded_lines(io.BytesIO((line + "x" * 101).encode(encoding))))
 
 
-def test_a_binary_file_that_begins_like_utf_16_is_not_read_to_its_end() -> None:
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_no_line_of_a_truncated_script_is_yielded(encoding: str) -> None:
+    lines = bounded_lines(io.BytesIO(("put a 1\n" * 50_000).encode(encoding)[:-1]))
+    with pytest.raises(NotText, match=r"line 50000: .* truncated"):
+        next(lines)
+
+
+def test_a_binary_file_that_begins_like_utf_16_is_not_read_to_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(text_encoding, "_WHOLE_BYTES_MAX", 100)
     file = io.BytesIO(b"\0a\0\n" + b"\xdc\0\0\n" * 100_000)
     with pytest.raises(NotText, match="line 2: the file starts as UTF-16"):
         list(bounded_lines(file))
@@ -121,7 +130,10 @@ def test_a_binary_file_that_begins_like_utf_16_is_not_read_to_its_end() -> None:
 
 
 @pytest.mark.parametrize("encoding", MARKED + UNMARKED)
-def test_the_lines_of_a_large_file_are_yielded_before_it_is_read_to_its_end(encoding: str) -> None:
+def test_the_lines_of_a_large_file_are_yielded_before_it_is_read_to_its_end(
+    monkeypatch: pytest.MonkeyPatch, encoding: str
+) -> None:
+    monkeypatch.setattr(text_encoding, "_WHOLE_BYTES_MAX", 100)
     line = "put \u010a \U0001f40a\r\n"
     file = io.BytesIO((line * 50_000).encode(encoding))
     lines = bounded_lines(file)
@@ -131,6 +143,7 @@ def test_the_lines_of_a_large_file_are_yielded_before_it_is_read_to_its_end(enco
 
 def test_a_line_is_bounded_even_if_each_character_has_the_byte_of_a_line_break(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(text_encoding, "LINE_BYTES_MAX", 100)
+    monkeypatch.setattr(text_encoding, "_WHOLE_BYTES_MAX", 10)
     with pytest.raises(NotText, match=r"line 2: .* read at once"):
         list(bounded_lines(io.BytesIO(("a\n" + "\u010a" * 100).encode("utf-16"))))
 
@@ -143,5 +156,5 @@ def test_reading_in_chunks_gives_the_same_lines_and_errors(text: str, encoding: 
         except NotText as error:
             return str(error)
 
-    with patch.object(text_encoding, "_CHUNK_BYTES", size):
+    with patch.multiple(text_encoding, _CHUNK_BYTES=size, _WHOLE_BYTES_MAX=size):
         assert outcome(bounded_lines) == outcome(utf8_lines)
