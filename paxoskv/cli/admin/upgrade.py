@@ -46,12 +46,13 @@ def finish_command(client: ClientOptions, dry_run: bool) -> int:
         text = f"the cluster has all features of {release}: there is nothing to finish"
     elif dry_run:
         text = (
-            f"all members are upgraded to {release}: without --dry-run, this turns on features that older releases lack"
+            f"all members are upgraded: without --dry-run, this turns on the features of {release} that older releases"
+            " lack"
         )
     else:
         text = (
-            f"the upgrade to {release} is finished, and a rollback to a release without its features is no longer"
-            " possible"
+            "the upgrade is finished, and a rollback to a release without its features is no longer possible. The"
+            f" cluster has all features of {release}"
         )
     is_changed = not was_finished and not dry_run
     document = {"finished": was_finished or is_changed, "changed": is_changed, "dry_run": dry_run}

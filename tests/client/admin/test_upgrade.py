@@ -83,3 +83,21 @@ def test_the_command_names_the_release_and_the_members_that_it_could_not_ask(
     assert run(["upgrade", "finish", "-o", "json"]) == 0
     document = json.loads(capfd.readouterr().out)
     assert (document["finished"], document["release"], document["not_asked"]) == (True, release, silent)
+
+
+@pytest.mark.parametrize(
+    ("options", "beginning"), [(["--dry-run"], "all members are upgraded: "), ([], "the upgrade is finished, and ")]
+)
+def test_the_result_begins_as_scripts_expect_and_claims_only_the_features_of_the_release(
+    monkeypatch, capfd, options, beginning
+):
+    async def ask(_, is_rehearsal):
+        return not is_rehearsal
+
+    kv = client_of(monkeypatch, ["open", "open", "down"])
+    monkeypatch.setattr(upgrade, "_ask", ask)
+    monkeypatch.setattr(command, "perform", lambda _, work: asyncio.run(work(kv)))
+    assert run(["upgrade", "finish", *options]) == 0
+    out = capfd.readouterr().out
+    assert out.startswith(beginning)
+    assert "features of release 0.14.0" in out
