@@ -102,7 +102,9 @@ def test_the_diagnostic_commands_that_doctor_advises_keep_its_directory(
     call: Call, name: str, layout: Layout, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     remedy = advice("`paxoskv doctor`, `paxoskv top`, `paxoskv sysdump FILE`, `paxoskv doctor --endpoints HOST:PORT`")
-    monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
+    monkeypatch.setattr(
+        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)]
+    )
     assert [words[-1] for words in advised(call("doctor", "--dir", name))] == [name, name, name, "HOST:PORT"]
 
 
@@ -111,7 +113,7 @@ def test_doctor_names_the_default_directory_because_it_would_ask_the_endpoints_o
 ) -> None:
     born(Path(".paxoskv"), {}, base_port=ports.base(2))
     monkeypatch.setattr(
-        diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "", advice("`paxoskv top`"))]
+        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "", advice("`paxoskv top`"))]
     )
     assert advised(call("doctor", "--dir", ".paxoskv").out.decode()) == [["top", "--dir", ".paxoskv"]]
 
@@ -122,7 +124,9 @@ def test_advice_for_a_local_cluster_changes_no_other_cluster(
 ) -> None:
     layout = born(Path(name), {}, base_port=ports.base(2), tls=True)
     remedy = advice("`paxoskv delete --prefix FOLDER/`, or see `paxoskv docs repairs`")
-    monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
+    monkeypatch.setattr(
+        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)]
+    )
     monkeypatch.setattr(diagnosis, "rollback", lambda _: advice("run `paxoskv upgrade finish`"))
     outcome = call(*typed.split(), "--dir", name)
     text = outcome.out.decode()

@@ -293,8 +293,7 @@ def _access(layout: Layout, user: str | None) -> Access:
     """Return the certificates and login of the user who runs the command."""
     typed_user = user or click.get_current_context().find_root().params["user"]
     asked_cluster.remember_access(Access(user=typed_user))
-    if typed_user or layout.directory != Path(DEFAULT_DIRECTORY):
-        asked_cluster.remember_local(layout.client_options)
+    asked_cluster.remember_local(layout.client_options)
     return as_user(layout.access, user, ",".join(layout.endpoints))
 
 

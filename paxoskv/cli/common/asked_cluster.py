@@ -70,7 +70,8 @@ def remember_access(flags: Access) -> None:
     """Remember the TLS files and the user, unless they are None. A placeholder stands for whatever may be a secret."""
     for name in _FILES:
         if (file := getattr(flags, name)) is not None:
-            _remember(**{name: "FILE" if file and not os.path.exists(file) else file})  # It may be the key itself.
+            # What is no file may be the key itself, or a pipe that has been read.
+            _remember(**{name: "FILE" if file and not os.path.isfile(file) else file})
     if flags.user is not None:
         _remember(user="NAME" if ":" in flags.user else flags.user)  # etcdctl takes NAME:PASSWORD.
 

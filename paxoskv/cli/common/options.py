@@ -130,9 +130,7 @@ def client_options(timeout_s: float = TIMEOUT_S) -> Callable[[Callable[..., int]
             before = click.get_current_context().find_root().params
             given_s = before["timeout"] if timeout is None else timeout
             named, access = _given(endpoints, Access(ca, cert, key_file, user))
-            _remember(before)
-            if endpoints is not None:
-                asked_cluster.remember_endpoints(endpoints)
+            _remember(before, endpoints)
             asked_cluster.remember_access(Access(ca or None, cert or None, key_file or None, user or None))
             completed_endpoints, access = completed(named, access, "--endpoints")
             access.check_scheme()  # at once, because the shell passes on the endpoints without their scheme
@@ -177,10 +175,15 @@ def _given(endpoints: str | None, flags: Access) -> tuple[str | None, Access]:
     return named, flags.over(access._replace(**typed))
 
 
-def _remember(params: Mapping[str, Any]) -> None:
-    """Remember the options before the verb, for advice. The shell puts its endpoints there, typed or not."""
+def _remember(params: Mapping[str, Any], endpoints: str | None = None) -> None:
+    """Remember the options before the verb, for advice. The shell puts its endpoints there, typed or not.
+
+    endpoints: those after the verb. As in `_given`, all flags override their URL.
+    """
     if params["endpoints"] is not None and not asked_cluster.is_of_shell(params["endpoints"]):
         asked_cluster.remember_endpoints(params["endpoints"])
+    if endpoints is not None:
+        asked_cluster.remember_endpoints(endpoints)
     asked_cluster.remember_access(Access(params["ca"], params["cert"], params["key_file"], params["user"]))
 
 

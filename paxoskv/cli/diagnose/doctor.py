@@ -50,7 +50,7 @@ def doctor_command(client: ClientOptions, directory: Path | None) -> int:
     """
     target = find_target(client, directory)
     survey = target.survey(client.timeout_s)
-    found = [*diagnosis.problems(survey), *certificate_diagnosis.own_problems(target.access, time.time())]
+    found = [*diagnosis.problems_with_advice(survey), *certificate_diagnosis.own_problems(target.access, time.time())]
     if quota_usage.is_nearly_full(survey):
         largest, use = asyncio.run(_largest(target, client.timeout_s)), quota_usage.quota_use(survey)
         found = [one._replace(remedy=advice("{} {}", largest, one.remedy)) if one.what == use else one for one in found]

@@ -72,7 +72,12 @@ class Limit(Struct, frozen=True):
 
 
 def problems(survey: Survey) -> list[Problem]:
-    """Return the cluster's problems, the worst first."""
+    """Return the cluster's problems, the worst first. They hold plain text, because msgspec refuses its subclasses."""
+    return [problem._replace(remedy=str.__str__(problem.remedy)) for problem in problems_with_advice(survey)]
+
+
+def problems_with_advice(survey: Survey) -> list[Problem]:
+    """Return the same problems, with the commands in their remedies marked."""
     found = [
         *bad_starts(survey),
         *_different_lists(survey),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -155,6 +156,31 @@ def test_the_options_of_advice_hold_no_secret(call: Call, typed: list[str], expe
     assert advised(call("get", "k", "--password", "secret", *typed)) == [[*expected, "login"]]
 
 
+def test_a_flag_overrides_a_url_in_advice_too_wherever_it_stands(call: Call, endpoints: str) -> None:
+    url = f"paxoskv://ana@{endpoints}"
+    assert advised(call("--user", "boss", "ls", "--endpoints", url)) == [
+        ["--endpoints", endpoints, "--user", "boss", "login"]
+    ]
+
+
+def test_a_pipe_is_not_advised_because_it_can_be_read_only_once(call: Call) -> None:
+    os.mkfifo("pipe")
+    assert advised(call("get", "k", "--password", "secret", "--ca", "pipe")) == [["--ca", "FILE", "login"]]
+
+
+def test_a_change_of_the_default_local_cluster_advises_its_endpoints(
+    call: Call, ports: PortLease, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def add(*_: object) -> None:
+        raise errors.OutcomeUnknown(advice("see `paxoskv member list`"))
+
+    layout = born(Path(".paxoskv"), {}, base_port=ports.base(2))
+    monkeypatch.setenv("PAXOSKV_ENDPOINTS", "127.0.0.1:1")  # `cluster` ignores this, but `member` does not.
+    monkeypatch.setattr("paxoskv.cli.local.processes.running", lambda _: {1: 1})
+    monkeypatch.setattr("paxoskv.cli.local.members.add", add)
+    assert advised(call("cluster", "add")) == [["--endpoints", layout.endpoints[0], "member", "list"]]
+
+
 def test_the_shell_passes_on_what_was_typed_and_each_line_forgets_its_own(
     call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -173,7 +199,9 @@ def test_dir_overrides_the_typed_endpoints_and_leaves_the_users_text(
 ) -> None:
     layout = born(Path("other"), {}, base_port=ports.base(2))
     remedy = advice("{}: `paxoskv top`, `paxoskv role list`", "`paxoskv status`")
-    monkeypatch.setattr(diagnosis, "problems", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)])
+    monkeypatch.setattr(
+        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)]
+    )
     assert advised(call("doctor", "--dir", "other", "--endpoints", "a:1", "--user", "ana").out.decode()) == [
         ["status"],
         ["--user", "ana", "top", "--dir", "other"],

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
+import msgspec
 import pytest
 
 from paxoskv.client.admin.cluster_status import MISMATCH, Survey, answered
@@ -177,3 +178,8 @@ def test_the_use_of_the_quota_is_a_problem_from_80_percent_on(used: int, severit
     survey = Survey((answering(1, quota_node=2, **quota), answering(2), answering(3, quota_bytes="many")))
     assert [problem.severity for problem in problems(survey)] == severities
     assert f"{used} % of the quota is used ({used}.0 MB of 100.0 MB)" in quota_use(survey)
+
+
+def test_problems_are_plain_text_which_the_page_can_encode() -> None:
+    [problem] = problems(Survey((answering(1, quota_bytes=2_000_000, quota_used_bytes=1_700_000),)))
+    assert b"`paxoskv ls --by-size`" in msgspec.json.encode(problem._asdict())
