@@ -36,7 +36,7 @@ from scripts.measure.results import OURS, Table, rounded, shortened
 
 ROUNDS = 3
 WARM_UP_S = 3.0
-"""The load runs this long before a turn, or as long as a shorter turn, so that TCP and the stores adapt to the links."""
+"""The load runs this long before a turn, but no longer than the turn. TCP and the stores adapt to the links."""
 PAUSE_S_MAX = 0.1
 TIMEOUT_S = 5.0
 TTL_S = 10
@@ -144,6 +144,7 @@ def _cluster(parent: Path, side: str, program: str, scene: Scene) -> Iterator[_C
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=".cluster-", dir=parent)))
         log = stack.enter_context((directory / "log").open("a"))
         made, processes = stack.enter_context(hosts()), {}
+        made.set_weather(scene.weather._replace(loss=0.0))  # A delay that began later would make TCP repeat packets.
         for node in NODES:
             with made.on(node):
                 command = _command(side, program, node, directory / str(node))
@@ -151,7 +152,6 @@ def _cluster(parent: Path, side: str, program: str, scene: Scene) -> Iterator[_C
         endpoints = {f"{address_of(node)}:{API_PORT}": node for node in NODES}
         with made.on(NODES[0]):
             leader = endpoints[leader_of(list(endpoints))]
-        made.set_weather(scene.weather._replace(loss=0.0))
         followers = [node for node in NODES if node != leader]
         if scene.is_pair:
             processes[followers[0]].kill()
