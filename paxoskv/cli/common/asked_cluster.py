@@ -31,7 +31,8 @@ _WITH_LOGIN = (["cluster", "add"], ["cluster", "remove"], ["cluster", "replace"]
 """These take only the user."""
 _FILES = ("ca", "cert", "key")
 
-_options: ContextVar[Mapping[str, str]] = ContextVar("options")
+_options: ContextVar[dict[str, str]] = ContextVar("options")
+"""It is changed in place, so that what a task remembers outlasts the task."""
 _completed: ContextVar[str | None] = ContextVar("completed", default=None)
 
 
@@ -39,6 +40,7 @@ _completed: ContextVar[str | None] = ContextVar("completed", default=None)
 def one_command() -> Iterator[None]:
     """Forget the options of a command when it ends. A command of the shell begins with those of the shell."""
     options, completed = _options.get({}), _completed.get()
+    _options.set({**options})
     try:
         yield
     finally:
@@ -76,13 +78,19 @@ def remember_access(flags: Access) -> None:
         _remember(user="NAME" if ":" in flags.user else flags.user)  # etcdctl takes NAME:PASSWORD.
 
 
+def remember_login(user: str | None) -> None:
+    """Replace the placeholder of a user who has logged in, because that shows that the name holds no password."""
+    if user is not None and _options.get({}).get("user") == "NAME":
+        _remember(user=user)
+
+
 def remember_local(client_options: Mapping[str, str]) -> None:
     """Replace the endpoints and TLS files with those of a local cluster, which --dir has named."""
     _options.set({**client_options, **{name: value for name, value in _options.get({}).items() if name == "user"}})
 
 
 def _remember(**options: str) -> None:
-    _options.set({**_options.get({}), **options})
+    _options.get({}).update(options)
 
 
 def aimed(message: str) -> str:

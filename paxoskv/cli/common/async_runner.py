@@ -8,6 +8,7 @@ import signal
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
+from paxoskv.cli.common.asked_cluster import remember_login
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.signals import discard_stalled_output, handlers_restored, stop_signals
 from paxoskv.client import Client, connect
@@ -37,6 +38,8 @@ async def connected(client: ClientOptions, work: Callable[[Client], Awaitable[Re
     This is `perform` for callers that already run in an event loop. Raises: PaxoskvError.
     """
     async with connect(client.endpoints, timeout_s=client.timeout_s, wait=wait, **client.access.arguments()) as kv:
+        if wait:
+            remember_login(client.access.user)
         return await work(kv)
 
 

@@ -163,6 +163,16 @@ def test_a_flag_overrides_a_url_in_advice_too_wherever_it_stands(call: Call, end
     ]
 
 
+def test_the_user_of_a_url_is_advised_once_it_has_logged_in(
+    call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PAXOSKV_PASSWORD", "a password")
+    typed = "jobs", "pause", "missing", "--endpoints", f"paxoskv://ana@{endpoints}"
+    assert "ana" not in call(*typed).err
+    call("user", "add", "ana", "--endpoints", endpoints)
+    assert advised(call(*typed)) == [["--endpoints", endpoints, "--user", "ana", "jobs"]]
+
+
 def test_a_pipe_is_not_advised_because_it_can_be_read_only_once(call: Call) -> None:
     os.mkfifo("pipe")
     assert advised(call("get", "k", "--password", "secret", "--ca", "pipe")) == [["--ca", "FILE", "login"]]
