@@ -40,10 +40,12 @@ TRACEBACK_VARIABLE = "PAXOSKV_TRACEBACK"
 _ADVICE_FOR_SCRIPTS = "A read does not settle this. To make a write safe to repeat, use `cas --revision` from the start"
 """A script's next command has a new session, so it cannot settle a write as a program does."""
 
-_URL_LOGIN = re.compile(r"(?<=://).*(?=@)|(?<=password=)\S+", re.DOTALL)
+# These two can begin only once in a message or word, so that a huge word takes no quadratic time.
+_URL_LOGIN = re.compile(r"\A(?>(.*?://)).*@", re.DOTALL)
 """click quotes a word that it does not expect, which may be a URL that lacks its --endpoints."""
-_MISPLACED_LOGIN = re.compile(r"\b(paxoskvs?:/+)\S*@")
+_MISPLACED_LOGIN = re.compile(r"(?<!\S)(?>(\S*?\bpaxoskvs?:/+))\S*@")
 """Other errors quote a file name or a user, which may be such a URL too. A path has lost one of its slashes."""
+_PASSWORD = re.compile(r"(?<=password=)\S+")
 
 _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
     (DamagedChoices, CORRUPT, "corrupt"),
@@ -113,7 +115,7 @@ def report(error: Exception, as_json: bool) -> int:
     """Print `error`, and return the exit code."""
     if os.environ.get(TRACEBACK_VARIABLE):
         trace = "".join(traceback.format_exception(error))
-        trace = _URL_LOGIN.sub("***", trace) if isinstance(error, click.UsageError) else trace
+        trace = _without_login(trace) if isinstance(error, click.UsageError) else trace
         click.echo(_MISPLACED_LOGIN.sub(r"\1***@", trace), err=True, nl=False)
     opening = "{"
     if isinstance(error, Unfinished) and isinstance(error.__cause__, Exception):
@@ -134,10 +136,14 @@ def report(error: Exception, as_json: bool) -> int:
 def _line(error: Exception, message: str) -> str:
     """Return the message of an error on one line, without the login of any URL in it."""
     if isinstance(error, click.UsageError):
-        message = _URL_LOGIN.sub("***", message)
+        message = _without_login(message)
     elif isinstance(error, errors.PaxoskvError):
         message = message.replace(errors.HOW_TO_SETTLE, _ADVICE_FOR_SCRIPTS)
     return _MISPLACED_LOGIN.sub(r"\1***@", " ".join(message.split()))
+
+
+def _without_login(usage_error: str) -> str:
+    return _PASSWORD.sub("***", _URL_LOGIN.sub(r"\1***@", usage_error))
 
 
 def _report_lost(error: OutputLost) -> int:

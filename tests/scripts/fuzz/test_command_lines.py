@@ -101,3 +101,9 @@ def test_a_word_in_a_script_may_be_as_long_as_a_value_and_a_longer_one_is_refuse
 def test_a_huge_quoted_word_in_a_transaction_is_refused(run):
     code, errors = run("txn -i", {STANDARD_INPUT: f'\nput long "{"x" * (15 << 20)}"\n\n\n'})
     assert code == USAGE, errors
+
+
+@pytest.mark.parametrize("piece", ["://", "paxoskv:/"])
+def test_a_huge_stray_word_that_resembles_urls_is_refused(run, piece):
+    code, errors = run("shell", {STANDARD_INPUT: f"get a {piece * (1 << 18)}\n"})
+    assert code == USAGE, errors[:200]
