@@ -140,9 +140,12 @@ class RegistrationKeeper:
     async def _list(self) -> None:
         """Take the lease up again if it has outlived an outage. Otherwise put the key under a new lease."""
         leased, update = self._leased, None
+        had_lease = leased.lease.is_entered
         try:
             if await leased.resume():
                 self._untold_loss = ""  # `hold` finds out whether the key is still there too.
+            elif had_lease and (reason := internals_for_recipes.why_closed(self._kv)):
+                raise Unavailable(reason)  # The client was closed while `resume` ended that lease.
             else:
                 update = self.updates.newest
                 await leased.put(lambda _: self._key, self._value if update is None else update.value)

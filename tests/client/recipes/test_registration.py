@@ -224,3 +224,26 @@ async def test_a_detached_key_is_deleted_after_an_outage_in_which_the_instance_h
         await asyncio.sleep(delay_s)
     await outage(node)
     await listed(kv)
+
+
+async def test_a_detached_key_is_deleted_although_leaving_is_cancelled_again_and_again(node, kv):
+    async def serve_for_ever():
+        async with Registration(kv, "web", "me") as registration:
+            await kv.put(registration.key, "by hand")
+            await asyncio.Event().wait()
+
+    serving = asyncio.create_task(serve_for_ever())
+    await listed(kv, b"by hand")
+    while serving.cancel():  # as anyio does
+        await asyncio.sleep(0)
+    await listed(kv)
+    assert node.store.machine.leases == 0
+
+
+async def test_leaving_raises_nothing_if_the_client_was_closed_between_two_listings(node, kv, other):
+    async with Registration(kv, "web", "me") as registration:
+        node.always["revoke"] = hold
+        await other.delete(registration.key)
+        await eventually(lambda: node.held, PATIENCE_S)
+        await kv.close()
+    assert await values(other) == []
