@@ -8,10 +8,11 @@ import textwrap
 
 import pytest
 
-from paxoskv import Partitioner, connect
-from paxoskv.errors import BadRequest, LeaseLost, Unavailable
+from paxoskv import Partitioner, connect, sync
+from paxoskv.errors import BadRequest, LeaseLost, PermissionDenied, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import apply_and_drop, hold, refuse
+from tests.virtual_time import in_thread
 
 PATIENCE_S = 60.0
 TTL_S = 10.0
@@ -169,6 +170,16 @@ async def test_a_name_is_taken_through_a_lost_answer_and_from_a_detached_key(nod
         await kv.put(entry.key, "by hand")
         assert await feeds.share() == FEEDS
     assert node.store.machine.leases == node.store.machine.keys == 0
+
+
+@in_thread
+def test_a_blocking_member_that_could_not_join_again_is_told_of_a_change(node):
+    with sync.connect(node.endpoint) as kv, sync.Partitioner(kv, "feeds", FEEDS) as feeds:
+        node.always["acquire"] = refuse(protocol.DENIED)
+        kv.delete_range("feeds/")
+        with pytest.raises(PermissionDenied):
+            feeds.share()
+        assert feeds.changed()
 
 
 async def test_the_example_waits_while_it_has_no_parts(node, kv):
