@@ -171,16 +171,14 @@ class RegistrationKeeper:
             leased.mark_deleted()
 
     async def _write(self, update: _Update) -> None:
-        """Try once to change the value. If the key or its lease has gone, the next listing has that value."""
+        """Try once to change the value. If the lease has gone, the next listing has that value."""
         leased = self._leased
         try:
             if self._is_in_doubt:
                 await self._kv.settle()
                 self._is_in_doubt = False
-            if (await self._kv.put(self._key, update.value, lease=leased.lease, if_present=True)).written:
-                self._on_written(update)
-            else:
-                leased.mark_deleted()
+            await self._kv.put(self._key, update.value, lease=leased.lease)  # A condition would need read access.
+            self._on_written(update)
         except LeaseNotFound:
             leased.mark_deleted()
         except PaxoskvError as error:

@@ -92,7 +92,7 @@ async def test_an_update_that_finds_the_instance_unlisted_lists_only_the_new_val
 @pytest.mark.parametrize("seed", range(10))
 async def test_the_last_of_overlapping_updates_wins_through_any_mishap(node, kv, seed):
     random = Random(seed)
-    for name in ("put_with", "acquire"):
+    for name in ("put", "acquire"):
         mishaps = [serve, serve, drop, apply_and_drop, hold, refuse(protocol.OUTCOME_UNKNOWN)]
         node.plan[name].extend([serve, *random.choices(mishaps, k=8)])
     async with Registration(kv.with_timeout(1), "web", "first") as registration:
@@ -118,13 +118,13 @@ async def test_the_last_of_overlapping_updates_wins_through_any_mishap(node, kv,
 async def test_an_unanswered_update_cannot_overwrite_a_later_one(node, kv):
     """A slow write of the same client keeps the session from acknowledging the unanswered one."""
     async with Registration(kv.with_timeout(1), "web", "first") as registration:
-        node.always["put"] = node.always["put_with"] = hold
-        slow = asyncio.create_task(kv.with_timeout(PATIENCE_S).put("other", ""))
+        node.always["delete"] = node.always["put"] = hold
+        slow = asyncio.create_task(kv.with_timeout(PATIENCE_S).delete("other"))
         with pytest.raises(OutcomeUnknown):
             await registration.update("older")
         await asyncio.sleep(0.1)
         late = [request[2] for _, request in node.held if b"older" in request[2]]
-        del node.always["put_with"]
+        del node.always["put"]
         with suppress(OutcomeUnknown):
             await registration.update("newer")
         node.store.apply(late[0])
@@ -156,11 +156,19 @@ async def test_a_value_that_is_too_large_changes_nothing(kv, is_listed):
 
 async def test_a_refused_update_raises_at_once_and_is_listed_when_access_returns(node, kv):
     async with Registration(kv, "web", "ready") as registration:
-        node.always["put_with"] = refuse(protocol.DENIED)
+        node.always["put"] = refuse(protocol.DENIED)
         with pytest.raises(PermissionDenied):
             await asyncio.wait_for(registration.update("draining"), 1)
         node.always.clear()
         await listed(kv, b"draining")
+
+
+async def test_a_user_who_may_only_write_can_update(node, kv):
+    async with Registration(kv, "web", "ready") as registration:
+        for needs_to_read in ("put_with", "txn", "get"):
+            node.always[needs_to_read] = refuse(protocol.DENIED)
+        await registration.update("draining")
+        assert await values(kv) == [b"draining"]
 
 
 async def test_an_update_needs_the_block_and_ends_with_it(node, kv):
@@ -170,7 +178,7 @@ async def test_an_update_needs_the_block_and_ends_with_it(node, kv):
     async with registration:
         with pytest.raises(TypeError, match="value must be str or bytes"):
             await registration.update(7)
-        node.plan["put_with"].append(hold)
+        node.plan["put"].append(hold)
         updating = asyncio.create_task(registration.update("last"))
         await eventually(lambda: node.held, PATIENCE_S)
     with pytest.raises(OutcomeUnknown, match="has ended"):
