@@ -242,7 +242,7 @@ async def test_a_detached_key_is_deleted_although_leaving_is_cancelled_again_and
 
     serving = asyncio.create_task(serve_for_ever())
     await listed(kv, b"by hand")
-    while serving.cancel():  # as anyio does
+    while serving.cancel():  # noqa: ASYNC110 - anyio cancels in every turn of the loop
         await asyncio.sleep(0)
     await listed(kv)
     assert node.store.machine.leases == 0
