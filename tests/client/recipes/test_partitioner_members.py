@@ -216,3 +216,18 @@ async def test_a_name_works_through_a_view_and_with_an_old_node(node, is_old, ca
             await asyncio.wait_for(member(kv.scoped("app/"), member="a").__aenter__(), 1)
         assert await first.share() == FEEDS
     assert caplog.text.count("another member has the name 'a'") == 1
+
+
+@pytest.mark.parametrize("timeout_s", [None, PATIENCE_S])
+async def test_changed_waits_through_an_outage_that_meets_its_read_until_the_share_is_lost(node, kv, timeout_s):
+    """An outage that begins a moment later, during the wait for a change, has the same result."""
+    async with member(kv, ttl_s=TTL_S) as feeds:
+        await feeds.share()
+        node.always["range"] = refuse(protocol.UNAVAILABLE)
+        waiting = asyncio.ensure_future(feeds.changed(timeout_s))
+        await asyncio.sleep(3 * TTL_S)
+        assert not waiting.done()
+        node.always["keep_alive"] = refuse(protocol.UNAVAILABLE)
+        assert await asyncio.wait_for(waiting, TTL_S)
+        node.always.clear()
+        assert await feeds.share() == FEEDS
