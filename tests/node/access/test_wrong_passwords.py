@@ -93,6 +93,22 @@ async def test_a_node_forgets_the_oldest_wrong_password_first(node, checked, mon
     assert not node.api.logins._checking
 
 
+@pytest.mark.parametrize("guessed", ["ana", "nobody"])
+async def test_a_first_login_passes_the_guesses_that_fill_the_queue_for_another_name(
+    node, checked, guessed, monkeypatch
+):
+    await set_password(node, "bob", "never used")
+    monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 3600)
+    answers = []
+    for number in range(3 * logins.WAITING_MAX):
+        node.api.logins.log_in("", guessed, f"guess {number}", answers.append)
+    assert len(answers) == 2 * logins.WAITING_MAX
+    assert await status(node, "bob", "never used") == protocol.OK
+    assert checked.index("never used") < 4 * logins.CHECKING_MAX
+    await node.api.logins.close()
+    assert not node.api.logins._by_name
+
+
 @pytest.fixture
 async def crowded(node, monkeypatch):
     """A node with a full queue, which knows the passwords of `ana` and `bob`. `pass_pause` lets a pause go by."""
@@ -102,8 +118,9 @@ async def crowded(node, monkeypatch):
     clock = SimpleNamespace(now_s=0.0)
     monkeypatch.setattr(logins, "time", SimpleNamespace(monotonic=lambda: clock.now_s))
     monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 3600)
-    for _ in range(logins.WAITING_MAX):
-        node.api.logins.log_in("", "nobody", "wrong", lambda _: None)
+    monkeypatch.setattr(logins, "WAITING_MAX", 4)
+    for number in range(2 * logins.WAITING_MAX):
+        node.api.logins.log_in("", f"nobody {number}", "wrong", lambda _: None)
 
     def pass_pause():
         clock.now_s += guess_throttle.PAUSE_S
