@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 import socket
+import subprocess
 import sys
 import tempfile
 import threading
@@ -43,6 +44,8 @@ TTL_S = 10
 CLIENT_PORT, PEER_PORT, API_PORT, DOWNLOAD_PORT = 7301, 7401, 7501, 9000
 MEDIAN, TAIL = "median of a put, ms", "99th percentile of a put, ms"
 FAILED, ELECTIONS, SENT = "failed calls", "elections", "sent by the leader for a put, bytes"
+
+Processes = dict[int, "subprocess.Popen[bytes]"]
 
 
 class Scene(NamedTuple):
@@ -130,7 +133,8 @@ def measure(
 
 def _turn(parent: Path, side: str, program: str, scene: Scene) -> dict[str, float]:
     with ExitStack() as stack:
-        clusters = [stack.enter_context(_cluster(parent, side, program, scene)) for _ in range(scene.clusters)]
+        started = [stack.enter_context(_started(parent, side, program, scene)) for _ in range(scene.clusters)]
+        clusters = [stack.enter_context(_prepared(made, processes, scene)) for made, processes in started]
         try:
             return asyncio.run(_play(clusters, scene))
         except (RpcError, TimeoutError) as error:
@@ -138,8 +142,8 @@ def _turn(parent: Path, side: str, program: str, scene: Scene) -> dict[str, floa
 
 
 @contextmanager
-def _cluster(parent: Path, side: str, program: str, scene: Scene) -> Iterator[_Cluster]:
-    """Run a cluster on links that lose no packets yet."""
+def _started(parent: Path, side: str, program: str, scene: Scene) -> Iterator[tuple[Hosts, Processes]]:
+    """Start the nodes of a cluster, on links that lose no packets yet."""
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=".cluster-", dir=parent)))
         log = stack.enter_context((directory / "log").open("a"))
@@ -149,6 +153,13 @@ def _cluster(parent: Path, side: str, program: str, scene: Scene) -> Iterator[_C
             with made.on(node):
                 command = _command(side, program, node, directory / str(node))
                 processes[node] = stack.enter_context(running(command, log.fileno()))
+        yield made, processes
+
+
+@contextmanager
+def _prepared(made: Hosts, processes: Processes, scene: Scene) -> Iterator[_Cluster]:
+    """Wait for a leader, and then kill a follower or begin the downloads."""
+    with ExitStack() as stack:
         endpoints = {f"{address_of(node)}:{API_PORT}": node for node in NODES}
         with made.on(NODES[0]):
             leader = endpoints[leader_of(list(endpoints))]
