@@ -66,6 +66,7 @@ BUSY = {
     "root": f"{AS_ROOT} python {PYTEST} -m root",
     "memory": f"{MEMORY} && {MEMORY} --tls",
     "endurance": "python -m scripts.endurance --seed $SEED",
+    "growth": "python -m scripts.measure growth --recipe Lock --recipe Queue.claim --workers 5 --units 2000",
     "previous": "python -m scripts.release.previous",
     "mutants": "make mutants",
     "fuzz": "python -m scripts.fuzz --jobs 2 --inputs 300000 --seed $SEED",
