@@ -1,0 +1,35 @@
+"""The manual's command that keeps the list of a proxy, with the real nginx."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.cli.conftest import Shell
+from tests.manual import shown
+from tests.support import PortLease
+from tests.web import proxies
+
+pytestmark = pytest.mark.skipif(proxies.missing("nginx"), reason="nginx is not installed")
+
+
+@pytest.mark.parametrize("instances", [[], ["127.0.0.1:81", "127.0.0.1:82"]], ids=["no instance", "two instances"])
+async def test_nginx_accepts_the_list_although_a_lock_is_held_below_its_name(
+    shell: Shell, instances: list[str], tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
+    shell.seed({b"services/web/%d" % number: one.encode() for number, one in enumerate(instances)})
+    shell.seed({b"services/web/migration/.lock/01": b"host7 process 12"})
+    command = shown("docs/commands.md", "--coalesce").split("'")[1]
+    watch = "watch", "services/web/", "--prefix", "--initial", "--limit", "1", "--coalesce"
+    assert (await shell(*watch, "--exec", f"cd {tmp_path}\n{command}")).code == 0
+
+    listed = tmp_path / "upstream.conf"
+    servers = [line for line in listed.read_text().splitlines() if not line.endswith(" down;")]
+    assert servers == [f"server {one};" for one in instances]
+    configuration = f"upstream web {{ include {listed}; }} server {{ listen 80; }}"
+    async with proxies.standing("nginx", tmp_path / "nginx", ports.take(1)[0], configuration, {}):
+        pass  # It fails if nginx refuses the configuration.
