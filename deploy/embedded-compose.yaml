@@ -16,10 +16,10 @@
 #   docker compose up --wait app-0 &&
 #   docker compose exec -T app-0 sh -ec 'members=$(paxoskv member list)
 #     for node in $(echo "$members" | grep -wF -e app-1:7401 -e app-2:7401 | cut -d " " -f 1); do
-#       paxoskv member remove $node
-#     done' &&
+#       paxoskv member remove $node || failed=1
+#     done; test -z "$failed"' &&
 #   docker compose stop app-1 app-2
-# If that fails, repeat it. Then delete their services from this file, and run
+# If that fails, as it can while one of them is down, repeat it. Then delete their services from this file, and run
 # `docker compose up --wait --remove-orphans`. A later restore must name only the replicas that are left.
 #
 # Commands in a container need no flags:

@@ -10,9 +10,9 @@
 #   kubectl patch configmap app-cluster -p '{"data": {"state": "existing"}}'
 # After the last line, a pod with an empty volume never founds a second cluster.
 #
-# To grow, extend MEMBERS and raise `replicas`.
+# To grow, extend MEMBERS and raise `replicas`. A pod that a shrink has removed also needs `paxoskv member add ADDRESS`.
 # To shrink, shorten MEMBERS, and wait for the rollout. In app-0, run `paxoskv member remove NODE` for each surplus pod,
-# with its number from `paxoskv member list`. Only then lower `replicas`.
+# dead ones first, with its number from `paxoskv member list`. Only then lower `replicas`.
 # Keep PAXOSKV_CLUSTER equal to MEMBERS. Only a restore reads it, and the loop of that restore must name every pod.
 #
 # The CronJob saves a backup every day, and keeps those of 14 days. Before you enforce permissions, give it a

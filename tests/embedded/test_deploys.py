@@ -276,6 +276,21 @@ async def test_removed_replicas_can_be_killed_while_the_last_one_is_paused(deplo
 
 
 @pytest.mark.long
+async def test_a_repeated_shrink_succeeds_although_a_surplus_replica_is_dead(deploys: Orchestrator, members) -> None:
+    """The live one is needed until the dead one is removed, and its old list keeps that one a member."""
+    deploys.template = service
+    one, three = members[:1], members[:3]
+    await deploys.launch(three, three)
+    await deploys.roll(one, one, is_fresh=False)
+    await deploys.stop(deploys.at(three[2]), how=signal.SIGKILL)
+    with pytest.raises(subprocess.CalledProcessError):
+        await remove_as_compose_does(one[0], three[1:])
+    await remove_as_compose_does(one[0], three[1:])
+    await deploys.stop(deploys.at(three[1]), how=signal.SIGKILL)
+    await deploys.check(one)
+
+
+@pytest.mark.long
 @DISKS
 async def test_a_replica_is_killed_in_the_middle_of_a_deploy(deploys: Orchestrator, members, is_fresh) -> None:
     three = members[:3]
