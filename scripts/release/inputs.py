@@ -8,12 +8,14 @@ VERSION_NUMBER = "the version number"
 """Stands for paxoskv/version.py if nothing else in that file has changed."""
 
 _PYTEST = frozenset({"tests", "long", "root", "crowd", "hosts", "hosts-newest"})
+_MANUAL = frozenset({"lint", "tests", "long", "previous"})
 _READERS = {
     VERSION_NUMBER: {"lint", "tests", "long", "upgrade", "previous"},
-    "docs/example/*": {"lint", "tests", "long", "hosts", "hosts-newest", "previous"},
-    "docs/frameworks.md": {"lint", "tests", "long", "hosts", "hosts-newest", "previous"},
-    "docs/*": {"lint", "tests", "long", "root", "previous"},
-    "README.md": {"lint", "tests", "long", "previous"},
+    "docs/example/*": _MANUAL | {"hosts", "hosts-newest"},
+    "docs/frameworks.md": _MANUAL | {"hosts", "hosts-newest"},
+    "docs/*": _MANUAL | {"root"},
+    "README.md": _MANUAL,
+    "CHANGELOG.md": _MANUAL,
     "*.md": {"lint", "tests"},
     "tests/released/commits.toml": _PYTEST | {"upgrade", "previous"},
     "tests/*": _PYTEST | {"lint", "mutants", "progress"},

@@ -16,7 +16,7 @@ from scripts.etcd.tools import program
 from scripts.mutants import generate
 from scripts.mutants.generate import changed_lines, spare_other_lines
 from scripts.release import __main__ as release, branches, inputs, previous
-from tests.manual import read
+from tests.manual import PAGES, read
 
 GIT = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
 
@@ -141,6 +141,11 @@ def test_a_page_a_test_and_the_version_number_repeat_only_the_steps_that_read_th
     clone.release()
     clone.commit(change)
     assert clone.release() == (0, repeated)
+
+
+@pytest.mark.parametrize("step", ["long", "previous"])
+def test_the_steps_that_build_or_print_the_manual_read_all_its_pages(step):
+    assert [page for page in PAGES if not inputs.is_read(page, step)] == []
 
 
 def test_the_readers_of_files_are_steps():
