@@ -18,7 +18,7 @@ from secrets import randbits
 
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.net import paxos_codec, protocol
-from paxoskv.net.frames import frame
+from paxoskv.net.frames import HELLO_FRAME_BYTES_MAX, frame
 from paxoskv.net.peer_link import PeerLink
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act
@@ -61,12 +61,15 @@ class Mirror:
         if inbound.untaken_bytes > WRITE_BYTES_MAX // 2:  # An overflow would end the peer's connection.
             return False
         number = self._numbers.get(peer) or randbits(_FIRST_NUMBER_BITS)
+        announced = () if type(message) is Accept else (self._handshake.seq(),)
+        payload = pack(Mirrored(number, paxos_codec.encode(message, *announced)))
+        if len(payload) > HELLO_FRAME_BYTES_MAX:  # The peer may read a copy together with our welcome.
+            return False
         self._numbers[peer] = number + 1
+        framed = frame(payload)
         if type(message) is Accept:
-            framed = frame(pack(Mirrored(number, paxos_codec.encode(message))))
             link.send_bulk((framed,), (message.slot, message.ballot), at_once=True)
         else:
-            framed = frame(pack(Mirrored(number, paxos_codec.encode(message, self._handshake.seq()))))
             link.send_at_once(framed)
         inbound.send_at_once(framed)
         self.sent[peer] += 1

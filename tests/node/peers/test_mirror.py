@@ -16,7 +16,7 @@ from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv.members import VOTER, Member, MembersChange
 from paxoskv.net import paxos_codec, peer_link, protocol
 from paxoskv.net.flow_control import MARK, WINDOW_BYTES_START
-from paxoskv.net.frames import frame
+from paxoskv.net.frames import HELLO_FRAME_BYTES_MAX, frame
 from paxoskv.net.peer_handshake import encode_refusal
 from paxoskv.node.features import FEATURES, MIRROR
 from paxoskv.node.peers.inbound import WRITE_BYTES_MAX, Inbound
@@ -178,6 +178,7 @@ async def test_a_removed_member_is_heard_on_neither_connection(node: Node, peer:
 INVALID = {
     **MALFORMED,
     "not mirrored": frame(plain(Accepted(OURS, 2))),
+    "too large": mirrored(Accept(THEIRS, 2, bytes(HELLO_FRAME_BYTES_MAX), 0)),
     "a write": frame(pack(Forward(1, b"command"))),
     "a refusal": frame(encode_refusal("no")),
     "a bundle": frame(protocol.bundle([pack(Mirrored(FIRST + 2, plain(Accepted(OURS, 2))))] * 2)),
@@ -310,6 +311,16 @@ async def test_a_proposal_goes_the_usual_way(
     node.mesh.send(2, proposal(2))
     assert node.mesh.links[2].carries((2, OURS))
     assert not node.mesh.mirror.sent
+
+
+async def test_a_copy_is_never_larger_than_a_welcome_may_be(node: Node, peer: Peer, wire: Wire, kernel: Kernel):
+    """The peer may read both at once, and checks their lengths before it has seen the welcome."""
+    sizes = range(HELLO_FRAME_BYTES_MAX, HELLO_FRAME_BYTES_MAX - 40, -5)
+    proposals = [Accept(OURS, slot, bytes(size), 0) for slot, size in enumerate(sizes, 1)]
+    originals = await sent(node, peer, *proposals)
+    copies = [await wire.receive() for _ in range(node.mesh.mirror.sent[2])]
+    assert 0 < max(len(pack(copy)) for copy in copies) <= HELLO_FRAME_BYTES_MAX
+    assert originals == [protocol.decode(plain(one)) for one in proposals[: -len(copies)]] + copies
 
 
 async def test_heartbeats_and_catch_up_are_never_mirrored(node: Node, peer: Peer, wire: Wire, kernel: Kernel):
