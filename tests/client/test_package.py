@@ -20,7 +20,7 @@ PROJECT = tomllib.loads(Path(__file__).parents[2].joinpath("pyproject.toml").rea
 def test_every_public_error_has_the_common_base() -> None:
     exported = [getattr(paxoskv, name) for name in paxoskv.__all__]
     errors = [thing for thing in exported if isinstance(thing, type) and issubclass(thing, Exception)]
-    assert len(errors) == 38
+    assert len(errors) == 39
     assert all(issubclass(error, paxoskv.PaxoskvError) for error in errors)
 
 

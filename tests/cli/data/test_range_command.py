@@ -190,4 +190,5 @@ async def test_deleting_with_an_empty_prefix_warns(shell: Shell) -> None:
     assert "the first 1 of all keys" in (await shell("delete", "", "--range", "", "--limit", "1")).err
     done = await shell("delete", "", "--prefix")
     assert (done.code, "every key was deleted" in done.err, shell.keys(b"")) == (0, True, [])
-    assert (await shell(*done.err.split("`")[1].split(), "c")).out.strip() == b"3"
+    _program, *advised = done.err.split("`")[1].split()
+    assert (await shell(*advised, "c")).out.strip() == b"3"
