@@ -99,12 +99,13 @@ async def test_a_first_login_passes_the_guesses_that_fill_the_queue_for_another_
 ):
     await set_password(node, "bob", "never used")
     monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 3600)
+    node.api.logins._turns = asyncio.Semaphore(1)  # Two threads could begin their checks in any order.
     answers = []
     for number in range(3 * logins.WAITING_MAX):
         node.api.logins.log_in("", guessed, f"guess {number}", answers.append)
     assert len(answers) == 2 * logins.WAITING_MAX
     assert await status(node, "bob", "never used") == protocol.OK
-    assert checked.index("never used") < 4 * logins.CHECKING_MAX
+    assert checked.index("never used") == logins.CHECKING_MAX
     await node.api.logins.close()
     assert not node.api.logins._by_name
 
