@@ -17,6 +17,7 @@ from paxoskv.net import passwords, protocol
 from paxoskv.node.access import guess_throttle, logins
 from paxoskv.node.request_types import Refusal, result_of
 from tests.node.live import LiveNode
+from tests.support import eventually
 
 pytestmark = pytest.mark.core
 
@@ -99,12 +100,17 @@ async def test_a_first_login_passes_the_guesses_that_fill_the_queue_for_another_
 ):
     await set_password(node, "bob", "never used")
     monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 3600)
-    node.api.logins._turns = asyncio.Semaphore(1)  # Two threads could begin their checks in any order.
+    # No check begins before all logins wait, and then only one runs at a time. So no thread decides their order.
+    turns = node.api.logins._turns = asyncio.Semaphore(0)
     answers = []
     for number in range(3 * logins.WAITING_MAX):
         node.api.logins.log_in("", guessed, f"guess {number}", answers.append)
     assert len(answers) == 2 * logins.WAITING_MAX
-    assert await status(node, "bob", "never used") == protocol.OK
+    first_login = asyncio.create_task(status(node, "bob", "never used"))
+    await eventually(lambda: len(node.api.logins._checking) == logins.WAITING_MAX + 1)
+    await asyncio.sleep(0)  # The last check takes its first step.
+    turns.release()
+    assert await first_login == protocol.OK
     assert checked.index("never used") == logins.CHECKING_MAX
     await node.api.logins.close()
     assert not node.api.logins._by_name
