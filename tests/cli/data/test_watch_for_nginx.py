@@ -6,11 +6,12 @@ import os
 import sys
 from pathlib import Path
 
+import aiohttp
 import pytest
 
 from tests.cli.conftest import Shell
 from tests.manual import shown
-from tests.support import PortLease
+from tests.support import LOOPBACK, PortLease
 from tests.web import proxies
 
 pytestmark = pytest.mark.skipif(proxies.missing("nginx"), reason="nginx is not installed")
@@ -30,6 +31,11 @@ async def test_nginx_accepts_the_list_although_a_lock_is_held_below_its_name(
     listed = tmp_path / "upstream.conf"
     servers = [line for line in listed.read_text().splitlines() if not line.endswith(" down;")]
     assert servers == [f"server {one};" for one in instances]
-    configuration = f"upstream web {{ include {listed}; }} server {{ listen 80; }}"
-    async with proxies.standing("nginx", tmp_path / "nginx", ports.take(1)[0], configuration, {}):
-        pass  # It fails if nginx refuses the configuration.
+    configuration = f"upstream web {{ include {listed}; }} server {{ listen 80; return 204; }}"
+    [port] = ports.take(1)
+    # The request also waits for the end of nginx's start, during which it can miss the signal that stops it.
+    async with (
+        proxies.standing("nginx", tmp_path / "nginx", port, configuration, {}),
+        aiohttp.request("GET", f"http://{LOOPBACK}:{port}/") as answer,
+    ):
+        assert answer.status == 204
