@@ -168,12 +168,11 @@ class TlsServer:
         unfinished: dict[asyncio.Task[None], None] = {}
         try:
             while self._greeted:
-                stranger = self._greeted.popleft()
-                if _has_hung_up(stranger) or not self._admits(stranger):
-                    stranger.close()
+                if _has_hung_up(self._greeted[0]) or not self._admits(self._greeted[0]):
+                    self._greeted.popleft().close()
                     continue
                 answered = self._tls.next_answer()
-                handshake = self._spawn(self._handshake(stranger))
+                handshake = self._spawn(self._handshake())
                 await asyncio.wait([answered, handshake], return_when=asyncio.FIRST_COMPLETED)
                 unfinished[handshake] = None
                 if len(unfinished) > UNFINISHED_MAX:
@@ -184,7 +183,9 @@ class TlsServer:
         finally:
             self._answering = None
 
-    async def _handshake(self, stranger: socket.socket) -> None:
+    async def _handshake(self) -> None:
+        """Take the next connection. It stays in the queue until now, because `close` can cancel this task unstarted."""
+        stranger = self._greeted.popleft()
         with suppress(OSError):  # a TLS or network error, already reported to the other side and the log
             transport = TlsTransport(self._make(), self._may_grow)
             if self._is_crowded is not None and self._is_crowded():

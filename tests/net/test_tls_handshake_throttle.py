@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import select
 import socket
 import ssl
@@ -168,12 +169,8 @@ async def test_the_oldest_silent_connection_is_closed_when_descriptors_run_out(
 
 
 @pytest.mark.linux
-async def test_a_closed_connection_gets_no_handshake(
-    port: Port, connect: Callable[[], socket.socket], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_closed_connection_gets_no_handshake(port: Port, connect: Callable[[], socket.socket]) -> None:
     """Clients that wait too long try elsewhere. Answering them would delay those that still wait."""
-    answered, shake_hands = [], port.server._handshake
-    monkeypatch.setattr(port.server, "_handshake", lambda stranger: answered.append(1) or shake_hands(stranger))
     hello = port.hello()
     strangers = [connect() for _ in range(CROWD)]
     await eventually(lambda: len(port.server._silent) == CROWD)
@@ -182,7 +179,7 @@ async def test_a_closed_connection_gets_no_handshake(
         if number:
             stranger.close()
     await eventually(lambda: not port.server._silent and not port.server._greeted)
-    assert len(answered) == 1
+    assert port.met == 1
 
 
 async def test_the_number_of_unfinished_handshakes_is_limited(
@@ -198,3 +195,19 @@ async def test_the_number_of_unfinished_handshakes_is_limited(
     for _ in range(50):
         await asyncio.sleep(0)
     assert len(port.server._greeted) == CROWD - 4
+
+
+@pytest.mark.parametrize("turns", range(10))
+async def test_a_port_that_closes_in_any_turn_of_a_handshake_leaves_no_socket_open(
+    port: Port, connect: Callable[[], socket.socket], turns: int
+) -> None:
+    """A socket that only the garbage collector closes causes a ResourceWarning, which fails this test."""
+    stranger = connect()
+    stranger.send(port.hello())
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    port.server.close()
+    with suppress(ConnectionResetError):
+        while await asyncio.wait_for(asyncio.get_running_loop().sock_recv(stranger, 1 << 16), HANDSHAKE_TIMEOUT_S / 2):
+            pass
+    gc.collect()
