@@ -219,15 +219,20 @@ async def test_a_name_works_through_a_view_and_with_an_old_node(node, is_old, ca
 
 
 @pytest.mark.parametrize("timeout_s", [None, PATIENCE_S])
-async def test_changed_waits_through_an_outage_that_meets_its_read_until_the_share_is_lost(node, kv, timeout_s):
-    """An outage that begins a moment later, during the wait for a change, has the same result."""
-    async with member(kv, ttl_s=TTL_S) as feeds:
+async def test_changed_raises_if_the_cluster_is_down_when_it_is_called(node, kv, timeout_s):
+    """A worker of an earlier release may end on this error. With True, it would go on to wait in `share`."""
+    async with member(kv) as feeds:
         await feeds.share()
-        node.always["range"] = refuse(protocol.UNAVAILABLE)
-        waiting = asyncio.ensure_future(feeds.changed(timeout_s))
-        await asyncio.sleep(3 * TTL_S)
-        assert not waiting.done()
-        node.always["keep_alive"] = refuse(protocol.UNAVAILABLE)
-        assert await asyncio.wait_for(waiting, TTL_S)
-        node.always.clear()
-        assert await feeds.share() == FEEDS
+        await node.stop()
+        with pytest.raises(Unavailable):
+            await feeds.changed(timeout_s)
+        await node.start()
+
+
+async def test_overlapping_calls_of_share_all_raise_unavailable_when_the_client_is_closed(node, kv):
+    async with member(kv) as feeds:
+        await node.stop()
+        calls = asyncio.gather(feeds.share(), feeds.share(), return_exceptions=True)
+        await asyncio.sleep(1)
+        await kv.close()
+        assert [type(error) for error in await calls] == [Unavailable, Unavailable]
