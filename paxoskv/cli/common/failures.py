@@ -45,7 +45,8 @@ _URL_LOGIN = re.compile(r"\A(?>(.*?://)).*@", re.DOTALL)
 """click quotes a word that it does not expect, which may be a URL that lacks its --endpoints."""
 _MISPLACED_LOGIN = re.compile(r"(?<!\S)(?>(\S*?\bpaxoskvs?:/+))\S*@")
 """Other errors quote a file name or a user, which may be such a URL too. A path has lost one of its slashes."""
-_PASSWORD = re.compile(r"(?<=password=)\S+")
+_PASSWORD = re.compile(r"(?<=password=)(?=\S)(?:\S*(@))?\S*")
+"""An @ in it must stay for `_URL_LOGIN`, because it may be the end of a login."""
 
 _KINDS: tuple[tuple[type[Exception], int, str], ...] = (
     (DamagedChoices, CORRUPT, "corrupt"),
@@ -143,7 +144,7 @@ def _line(error: Exception, message: str) -> str:
 
 
 def _without_login(usage_error: str) -> str:
-    return _PASSWORD.sub("***", _URL_LOGIN.sub(r"\1***@", usage_error))
+    return _URL_LOGIN.sub(r"\1***@", _PASSWORD.sub(r"***\1", usage_error))
 
 
 def _report_lost(error: OutputLost) -> int:
