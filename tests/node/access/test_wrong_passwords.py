@@ -116,6 +116,21 @@ async def test_a_first_login_passes_the_guesses_that_fill_the_queue_for_another_
     assert not node.api.logins._by_name
 
 
+@pytest.mark.parametrize("password", ["new", "old"])
+async def test_a_repeated_wrong_password_does_not_take_the_place_of_a_first_login(node, password, monkeypatch):
+    """It gets that place as soon as it may have become right."""
+    await set_password(node, "bob", "new")
+    assert await status(node, "bob", "old") == protocol.DENIED
+    monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 3600)
+    monkeypatch.setattr(logins, "WAITING_MAX", 4)
+    for number in range(logins.WAITING_MAX):
+        node.api.logins.log_in("", "ana", f"guess {number}", lambda _: None)
+    node.api.logins.log_in("", "bob", "old", lambda _: None)
+    await set_password(node, "bob", password)
+    assert await status(node, "bob", password) == protocol.OK
+    await node.api.logins.close()
+
+
 @pytest.fixture
 async def crowded(node, monkeypatch):
     """A node with a full queue, which knows the passwords of `ana` and `bob`. `pass_pause` lets a pause go by."""
