@@ -31,7 +31,7 @@ eventually prints hello inside app-2 get greeting
 echo "ok  a backup of the service is restored on two new volumes and an old one"
 
 sed -i 's/,app-1:7[34]01,app-2:7[34]01//' embedded-compose.yaml
-source shrink.sh || source shrink.sh  # The header says to repeat it. Under emulation, a removal may time out.
+source shrink.sh
 inside app-0 --timeout 60 put greeting alone
 echo "ok  three replicas shrink to one, which takes writes"
 
