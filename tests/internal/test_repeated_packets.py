@@ -1,8 +1,6 @@
 """The kernel reports the packets that TCP has repeated."""
 
-import ctypes
 import socket
-import struct
 from types import SimpleNamespace
 
 import pytest
@@ -10,9 +8,8 @@ import pytest
 from paxoskv.internal.tcp_progress import repeated_packets
 from tests.support import LOOPBACK, eventually
 
-SO_ATTACH_FILTER = 26
-DROP_ALL = struct.pack("HBBI", 0x06, 0, 0, 0)
-"""A packet filter with the one instruction "return 0"."""
+IP_MINTTL = 21
+"""The socket drops packets with a lower TTL. Unlike a packet filter, this needs no privileges on any kernel."""
 
 
 @pytest.mark.linux
@@ -22,8 +19,7 @@ async def test_only_a_packet_that_was_lost_counts():
         with server.accept()[0] as receiver:
             sender.sendall(b"a")
             assert (receiver.recv(1), repeated_packets(transport)) == (b"a", 0)
-            program = ctypes.create_string_buffer(DROP_ALL)
-            receiver.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(program)))
+            receiver.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 255)
             sender.sendall(b"b")
             await eventually(lambda: repeated_packets(transport) > 0)
 
