@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from paxoskv.net.frames import FrameError, FrameReader, frame
-from paxoskv.verification.simulator.machines.links import LinkFaults, flip_bit, frames_in, tag_of
+from paxoskv.verification.simulator.machines.links import MIRRORED, LinkFaults, flip_bit, frames_in, tag_of
 from paxoskv.verification.simulator.machines.transport import USER_TIMEOUT_S
 from tests.verification.simulator.hosts import PORT, Place
 
@@ -224,6 +224,16 @@ def test_messages_of_one_kind_are_late_or_come_again(mood: str, held: bool) -> N
     assert place.heard["server"] == (other if held else chosen + other)
     place.wait(2)
     assert place.heard["server"] == (other + chosen if held else chosen + other + chosen)
+
+
+@pytest.mark.parametrize(("speaker", "hearer"), [("client", "server"), ("server", "client")])
+def test_a_request_whose_number_is_the_tag_of_mirrored_messages_is_not_taken_for_one(speaker: str, hearer: str) -> None:
+    place = Place(held_tags=frozenset({1}))
+    place.dial()
+    data = frame(bytes([0x93, MIRRORED, 0, 7]))
+    place.say(speaker, data)
+    place.wait(1)
+    assert place.heard[hearer] == data
 
 
 def test_a_chunk_may_arrive_in_pieces() -> None:

@@ -104,10 +104,9 @@ def tag_of(frame: bytes) -> int:
     return frame[HEADER_BYTES + 1]
 
 
-def kind_of(frame: bytes) -> int:
-    """Return the tag of a whole frame, or that of the message which it mirrors. No message escapes a fault that way."""
-    tag = tag_of(frame)
-    return int(decode(frame[HEADER_BYTES:])[-1][1]) if tag == MIRRORED else tag
+def mirrored_tag(frame: bytes) -> int:
+    """Return the tag of the message that a whole frame mirrors."""
+    return int(decode(frame[HEADER_BYTES:])[-1][1])
 
 
 def flip_bit(data: bytes, bit: int) -> bytes:

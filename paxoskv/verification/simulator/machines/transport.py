@@ -7,13 +7,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from paxoskv.node.peers.inbound import Inbound
 from paxoskv.verification.simulator.machines.links import (
     MIRRORED,
     Link,
     LinkFaults,
     flip_bit,
     frames_in,
-    kind_of,
+    mirrored_tag,
     tag_of,
 )
 
@@ -106,7 +107,7 @@ class Transport:
         mood = self.link.mood
         if self.link.cut or mood is not self.link.calm_mood:
             self.link.troubled_writes += 1
-        if not self.is_dialled and tag_of(data) == MIRRORED:
+        if not self.is_dialled and self._is_mirrored(data):
             self._network.on_copy()
         if self.link.record is not None and self.is_dialled:
             self.link.record.append(data)
@@ -241,11 +242,16 @@ class Transport:
         """Schedule one arrival. It delivers the oldest data in transit at that time, because TCP keeps the order."""
         self._network.world.at(self.next_arrival(departs), self._arrive_in_order)
 
+    def _is_mirrored(self, frame: bytes) -> bool:
+        """Only frames between peers have a tag. On a client's connection, the number of a request is in its place."""
+        listener = self.peer if self.is_dialled else self
+        return tag_of(frame) == MIRRORED and isinstance(listener._protocol, Inbound)
+
     def _write_meddled(self, data: bytes, mood: LinkFaults) -> None:
         """Apply the faults of the mood to every frame. Unaffected frames stay in order."""
         rng = self._network.rng
         for frame in frames_in(data):
-            tag = kind_of(frame)
+            tag = mirrored_tag(frame) if self._is_mirrored(frame) else tag_of(frame)  # No message escapes its fault.
             if mood.corrupt and rng.random() < mood.corrupt:
                 frame = flip_bit(frame, rng.randrange(8 * len(frame)))
             if mood.duplicate and rng.random() < mood.duplicate:
