@@ -311,7 +311,6 @@ class Run(Watcher):
             "late copy refused": model.late,
             "retry of a transaction answered from the kept reply": model.txn_repeats,
             "transaction refused": model.refused,
-            "lease extended by a new leader": model.extended,
             "lease keeps its remainder under a new leader": model.resumed,
             "members changed": len(model.electorate.terms),
             "key expired by itself": model.lapsed,

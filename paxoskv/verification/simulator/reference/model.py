@@ -62,7 +62,7 @@ class Model:
     execution is detected (I6).
     repeats: retries answered from the kept reply. txn_repeats: the transactions among them.
     expired: expired sessions. late: copies of settled writes. refused: transactions refused for a limit.
-    lapsed: keys that expired by themselves. extended: leases that a new leader has extended.
+    lapsed: keys that expired by themselves.
     beside_overdue: writes that ran while expired keys waited to be removed.
     resumed: leases that have kept their remaining time under a new leader.
     compactions: (slot, revision) of each. forgotten: the oldest readable revisions that any node has had.
@@ -85,7 +85,7 @@ class Model:
         self.oldest: dict[int, int] = {}
         self.jumps = [0]
         self.lapsed = self.beside_overdue = 0
-        self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.extended = self.resumed = 0
+        self.repeats = self.txn_repeats = self.expired = self.late = self.refused = self.resumed = 0
         self.quota_bytes = self.closed = self.governed_slot = 0
         self.electorate = MembershipHistory()
         self._batch_slot = 0
@@ -254,7 +254,6 @@ class Model:
                 self._keep({})
             return self._reply(replies.APPLIED)
         if command.op == commands.EXTEND:
-            self.extended += len(self.leases.alive)
             return self._reply(replies.APPLIED, len(self._renew(self.leases.alive)))
         if isinstance(command, command_schema.Resume):
             return self._resume(command.slot, command.elapsed_ms)

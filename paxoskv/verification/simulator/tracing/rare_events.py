@@ -156,7 +156,6 @@ MARKS: dict[str, str] = {
     "revision raised": "the revision jumps, and the history is forgotten",
     "later page of a list": "a caller without a session reads on at the revision of its first page (P29)",
     "read of a compacted revision": "a read asks for a revision that was compacted",
-    "lease extended by a new leader": "a lease restarts its time because there was no leader for a while (P18)",
     "lease keeps its remainder under a new leader": "its time continues where the previous leader left it (P18)",
     "members changed": "a new set of members takes effect at some slot (P17)",
     "leads on among others": "the new members have promised their leader its ballot in time (P17)",
