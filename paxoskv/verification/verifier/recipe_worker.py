@@ -30,7 +30,7 @@ from paxoskv import (
     ops,
     sync,
 )
-from paxoskv.client.transport.lease_keepalive import boot_s
+from paxoskv.internal.systems import boot_s
 from paxoskv.verification.verifier.recipe_workload import MAX_HOLD_S, PREFIX, TTL_S
 
 CONNECT_TIMEOUT_S = 3600.0
