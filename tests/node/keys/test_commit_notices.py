@@ -20,6 +20,23 @@ def chosen(lab, leader):
     return engine.machine.applied_slot
 
 
+def test_a_follower_is_behind_from_the_news_of_a_slot_until_it_has_the_value():
+    """P85."""
+    lab = Lab(3)
+    lab.elect(2)
+    notices = CommitNotices(lab.engine, SimpleNamespace(is_idle=True), lab)
+    slot = chosen(lab, 2)
+    notices.on_forwarded(2, Forwarded(1, (protocol.OK, lab.engine.ballot, (0, 0, slot))))
+    assert not notices.is_behind
+    lab.seats[2].engine.propose(b"")
+    notices.on_forwarded(2, Forwarded(2, (protocol.OK, lab.engine.ballot, (0, 0, slot + 1))))
+    assert notices.is_behind
+    lab.settle()
+    lab.seats[2].engine.announce_commit()
+    lab.settle()
+    assert not notices.is_behind
+
+
 def test_a_leader_announces_the_last_commit_once_no_write_follows():
     lab = Lab(3)
     lab.elect(1)
