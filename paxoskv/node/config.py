@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import re
 import ssl
 from collections.abc import Iterator, Mapping
 from dataclasses import MISSING, dataclass, fields
@@ -61,6 +62,7 @@ class NodeConfig(ConfigFields):
         self._check_timing()
         self._check_leases()
         self._check_sizes()
+        self._check_etcd_version()
 
     @property
     def has_joined(self) -> bool:
@@ -242,6 +244,14 @@ class NodeConfig(ConfigFields):
                 f"lease_s {self.lease_s:g} is not between 2 times heartbeat_s {self.heartbeat_s:g} and "
                 f"election_timeout_s {self.election_timeout_s:g}: it would run out between heartbeats, or delay "
                 "elections"
+            )
+
+    def _check_etcd_version(self) -> None:
+        """Clients parse all three numbers. A version from 3.7 on would promise them the method RangeStream."""
+        if not re.fullmatch(r"3\.[56]\.(0|[1-9][0-9]{0,2})", self.etcd_version):
+            raise ConfigError(
+                f"etcd_version {self.etcd_version!r} is not a version of etcd 3.5 or 3.6: give all three numbers, as in"
+                " 3.6.14"
             )
 
     def _check_sizes(self) -> None:
