@@ -241,7 +241,7 @@ def test_each_command_in_the_source_gets_only_options_that_it_takes() -> None:
             given, command = options_of(line.split()[1:])
             if any("--endpoints" in parameter.opts for parameter in command.params):
                 assert given["endpoints"] == (None if "--endpoints" in plain else "a:1"), line
-                assert given["user"] == ("NAME" if "--user" in plain else "ana"), line
+                assert given["user"] == ("NAME" if "--user" in plain.split() else "ana"), line
             else:
                 assert line == plain
 
