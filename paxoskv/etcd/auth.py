@@ -11,14 +11,15 @@ from paxoskv.etcd import errors, messages as m
 from paxoskv.etcd.call_context import Context
 from paxoskv.etcd.ranges import interval
 from paxoskv.grpc.status import Code, RpcError
+from paxoskv.internal.untrusted_input import shown_user
 from paxoskv.kv import permissions
 from paxoskv.kv.commands import GOVERN
 from paxoskv.kv.permissions import ADMIN, READ, WRITE, Permissions, User
 from paxoskv.kv.replies import ALREADY_EXISTS, APPLIED, DENIED, NO_SUCH_USER
 from paxoskv.net import protocol
-from paxoskv.net.passwords import make_verifier
+from paxoskv.net.passwords import SECRET_CHARS_MAX, TOKEN_PREFIX, make_verifier
 from paxoskv.node.admin import CHANGES
-from paxoskv.node.api import SECRET_CHARS_MAX, TOKEN_PREFIX, Login
+from paxoskv.node.api import Login
 from paxoskv.node.request_types import Caller, Refusal, result_of
 
 ROOT = "root"
@@ -155,7 +156,7 @@ async def get_user(context: Context, request: m.NameRequest) -> m.RolesResponse:
     """Answer UserGet. Users may look at themselves."""
     await context.fresh()
     if request.name != context.user:
-        context.node.admin.require(context.caller, _LOOK, request.name)
+        context.node.admin.require(context.caller, _LOOK, shown_user(request.name, context.machine.rights.users))
     return m.RolesResponse(roles=sorted(map(swapped, _user(context.machine.rights, request.name).roles)))
 
 

@@ -6,7 +6,7 @@ or log line that quotes them uses one of the other two functions. This module do
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Container, Sized
 from gc import get_referents
 from typing import Any, Final, NoReturn
 
@@ -129,6 +129,11 @@ def shown(raw: Any) -> str:
         return repr(raw)
     kind = type(raw).__name__
     return f"{kind} of length {len(raw)}" if isinstance(raw, Sized) else kind
+
+
+def shown_user(name: str, existing: Container[str] = ()) -> str:
+    """Hide what follows the colon of a user's name, unless that user exists. etcdctl and curl take NAME:PASSWORD."""
+    return name if ":" not in name or name in existing else f"{name.partition(':')[0]}:***"
 
 
 def prose(text: str) -> str:

@@ -5,7 +5,7 @@ import pytest
 from paxoskv.etcd import messages as m, methods
 from paxoskv.kv import commands, permissions
 from paxoskv.net import passwords
-from paxoskv.node.api import SECRET_CHARS_MAX, TOKEN_PREFIX
+from paxoskv.net.passwords import SECRET_CHARS_MAX, TOKEN_PREFIX
 from tests.etcd.direct import ready
 from tests.virtual_time import on_virtual_time
 

@@ -12,7 +12,8 @@ from paxoskv.kv import commands, permissions
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit
-from paxoskv.node.access.logins import TOKEN_PREFIX, Logins as ClientLogins
+from paxoskv.net.passwords import TOKEN_PREFIX
+from paxoskv.node.access.logins import Logins as ClientLogins
 from paxoskv.web.logins import LOGIN_S, Logins
 from tests.kv.driver import Driver
 

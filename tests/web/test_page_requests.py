@@ -10,7 +10,8 @@ import pytest
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.kv import commands, job_runs, operations as ops, permissions as rights, replies
 from paxoskv.net import passwords, protocol
-from paxoskv.node.api import SECRET_CHARS_MAX, WriteResult
+from paxoskv.net.passwords import SECRET_CHARS_MAX
+from paxoskv.node.api import WriteResult
 from paxoskv.node.request_types import Refusal
 from paxoskv.web import history, key_edits, lock_and_lease_lists, page, read_requests
 from paxoskv.web.entry_encoding import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id

@@ -25,7 +25,7 @@ DONE = (protocol.OK, (1, 1), (0, 1, 1))
 def lines_for(command: bytes, caplog: pytest.LogCaptureFixture) -> list[str]:
     """Return what a node logs of a write, in JSON."""
     client = Answers()
-    audit.Audit(float).writing("ana", "127.0.0.1:9", client.waiter(1), command).sink.answer(1, *DONE)
+    audit.Audit(Machine(LIMITS), float).writing("ana", "127.0.0.1:9", client.waiter(1), command).sink.answer(1, *DONE)
     assert client.got == {1: DONE}
     return [render_json(fields_of(record, 1)) for record in caplog.records]
 
@@ -99,5 +99,7 @@ def test_a_node_that_was_away_does_not_date_old_changes_today(
 def test_a_dry_run_is_logged_only_if_it_is_denied(status, is_dry_run, logged, caplog) -> None:
     caplog.set_level("INFO")
     outcome, told = None if status == protocol.OK else Refusal(status, "no"), []
-    audit.Audit(float).administering("ana", "127.0.0.1:9", "remove", [3], told.append, is_dry_run)(outcome)
+    audit.Audit(Machine(LIMITS), float).administering("ana", "127.0.0.1:9", "remove", [3], told.append, is_dry_run)(
+        outcome
+    )
     assert ([record.outcome for record in caplog.records], told) == (logged, [outcome])

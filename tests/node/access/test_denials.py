@@ -5,10 +5,12 @@ import pytest
 from paxoskv.kv import commands, operations as ops, permissions, validation
 from paxoskv.kv.replies import APPLIED, DENIED
 from paxoskv.kv.state.range_queries import Query
+from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
 from paxoskv.node.read_executor import Reading
 from paxoskv.node.request_types import Caller, Refusal, ShortCall
+from tests.kv.users import LIMITS
 from tests.node.access.harness import RightsHarness, Somebody
 from tests.node.lab import do
 
@@ -164,7 +166,7 @@ def test_a_flood_of_denials_is_counted_and_hides_no_other_client(caplog, key):
 
 @pytest.mark.parametrize("audit_writes", [False, True])
 def test_one_huge_denied_write_hides_no_other_client(caplog, audit_writes):
-    log, waiter = audit.Audit(float), Somebody(None).waiter(1)
+    log, waiter = audit.Audit(Machine(LIMITS), float), Somebody(None).waiter(1)
     puts = [ops.put(b"%03d" % number + b"\xff" * 4000, b"") for number in range(128)]
     command = commands.write(1, 1, 0, ops.txn([], puts))
     if audit_writes:
@@ -180,7 +182,7 @@ def test_one_huge_denied_write_hides_no_other_client(caplog, audit_writes):
 
 
 def test_one_denied_range_with_huge_bounds_hides_no_other_client(caplog):
-    log, bound = audit.Audit(float), b"\xff" * permissions.BOUND_BYTES_MAX
+    log, bound = audit.Audit(Machine(LIMITS), float), b"\xff" * permissions.BOUND_BYTES_MAX
     log.denied_watch(None, "10.0.0.7:1", (bound, bound))
     log.denied_watch("ana", "10.0.0.8:1", (b"a", b"b"))
     assert [user for user, *_ in denials(caplog)] == [None, "ana"]
