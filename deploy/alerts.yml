@@ -97,7 +97,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'the store uses 80 % of its quota'
-          description: 'Delete keys, or give the nodes more memory or a higher `quota_bytes`. `paxoskv doctor` names the smallest node.'
+          description: '`paxoskv doctor` shows what takes the room, and names the smallest node. Delete some of it, or give the nodes more memory or a higher `quota_bytes`.'
       - alert: PaxoskvStoreFull
         expr: 'max by (job) (paxoskv_server_quota_used_bytes / paxoskv_server_quota_backend_bytes) >= 1'
         for: 1m
@@ -105,6 +105,22 @@ groups:
         annotations:
           summary: 'the store is full'
           description: 'Writes that add data are refused. They resume when you delete keys, or raise the memory or `quota_bytes` of the nodes.'
+      - alert: PaxoskvManyWatches
+        expr: 'paxoskv_mvcc_watchers / paxoskv_mvcc_watchers_max >= 0.8'
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a node has 80 % of the watches that it allows'
+          description: 'Look for a client that leaks them with `paxoskv clients list`. If there is none, raise `watches_max`.'
+      - alert: PaxoskvManyConnections
+        expr: >-
+          paxoskv_network_client_connections / paxoskv_network_connections_max >= 0.8
+          or paxoskv_network_grpc_connections / paxoskv_network_connections_max >= 0.8
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a node has 80 % of the connections that it allows'
+          description: 'Look for a client that leaks them with `paxoskv clients list`. If there is none, raise `connections_max`.'
       # These two stay silent while a quarter of the lifetime is left. Nodes before 0.10.0 do not report its start.
       - alert: PaxoskvCertificateEnds
         expr: >-

@@ -255,8 +255,21 @@ METRICS = (
     Metric("mvcc_compact_revision", GAUGE, "Oldest revision that can be read.", _of_status("compacted_revision")),
     Metric("mvcc_keys", GAUGE, "Keys in the state.", _of_status("keys")),
     Metric("mvcc_watchers", GAUGE, "Watches on this node.", _of_status("watches")),
+    Metric("mvcc_watchers_max", GAUGE, "The limit on watches on this node.", lambda source: source.config.watches_max),
     Metric("mvcc_slow_watchers", GAUGE, "Watches that are catching up.", _of_status("watches_behind")),
     Metric("network_client_connections", GAUGE, "Client connections.", _of_status("clients")),
+    Metric(
+        "network_grpc_connections",
+        GAUGE,
+        "Connections of etcd's clients over gRPC.",
+        lambda source: source.status.get("grpc_clients", 0),
+    ),
+    Metric(
+        "network_connections_max",
+        GAUGE,
+        "The limit on client connections, and separately on those over gRPC.",
+        lambda source: source.config.connections_max,
+    ),
     Metric(
         "network_client_received_bytes_total",
         COUNTER,
