@@ -14,6 +14,7 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 
 from paxoskv.cli.app import root
 from paxoskv.cli.common.output import print_message
+from paxoskv.cli.common.signals import output_restored
 
 PROMPT = "paxoskv> "
 _HISTORY_MODE = 0o600
@@ -36,17 +37,21 @@ class VerbCompleter(Completer):
 
 
 def lines() -> Iterator[str]:
-    """Yield what is typed, until Ctrl-D; Ctrl-C drops the line that is being typed."""
+    """Yield what is typed, until Ctrl-D; Ctrl-C drops the line that is being typed.
+
+    If Ctrl-C has ended a write into a full pipe, the next prompt and its command print into that pipe again.
+    """
     session: PromptSession[str] = PromptSession(
         PROMPT, history=_history(), completer=VerbCompleter(), complete_while_typing=False
     )
     while True:
-        try:
-            yield session.prompt()
-        except KeyboardInterrupt:
-            continue
-        except EOFError:
-            return
+        with output_restored():
+            try:
+                yield session.prompt()
+            except KeyboardInterrupt:
+                continue
+            except EOFError:
+                return
 
 
 def history_path() -> Path:

@@ -1,4 +1,4 @@
-"""SIGTERM ends a command whose reader has stopped reading, and no event loop leaves its handlers behind."""
+"""SIGTERM or SIGINT ends a command whose reader has stopped reading, and no event loop leaves its handlers behind."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import asyncio
 import os
 import select
 import signal
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,7 +14,9 @@ import pytest
 
 import paxoskv
 from paxoskv.cli.common.async_runner import run_loop
+from paxoskv.cli.migration.import_parser import CutOff
 from tests.cli.conftest import PATIENCE_S, Shell, Spawn, ending
+from tests.cli.migration.parsing import read
 from tests.support import PortLease, eventually
 
 LARGE = "v" * 120_000
@@ -68,8 +71,70 @@ async def test_sigterm_ends_a_command_that_waits_for_its_reader(
     assert (await ending(process))[0] == code
 
 
+@pytest.mark.parametrize("shares_pipe", [False, True])
+@pytest.mark.parametrize("line", ["get large", "range large -o json", "watch large --initial", "elect --listen e"])
+async def test_one_sigint_ends_a_command_that_waits_for_its_reader(
+    shell: Shell, spawn: Spawn, pipe: int, line: str, shares_pipe: bool
+) -> None:
+    shell.seed({b"large": LARGE.encode()})
+    if line.startswith("elect"):
+        await spawn("elect", "e", LARGE, stdout=asyncio.subprocess.DEVNULL)
+    process = await spawn(*line.split(), stdout=pipe, **({"stderr": pipe} if shares_pipe else {}))
+    await until_full(pipe)
+    process.send_signal(signal.SIGINT)
+    code, _, messages = await ending(process)
+    assert (code, "Traceback" in messages) == (130, False)
+
+
+async def test_one_sigint_ends_a_command_whose_error_waits_for_its_reader(spawn: Spawn, pipe: int) -> None:
+    process = await spawn("get", "key", LARGE, stderr=pipe)
+    await until_full(pipe)
+    process.send_signal(signal.SIGINT)
+    assert (await ending(process))[0] == 130
+
+
+async def test_an_export_that_sigint_has_cut_cannot_be_imported(shell: Shell, spawn: Spawn) -> None:
+    shell.seed({b"k%d" % number: b"v" * 1000 for number in range(200)})
+    reader, writer = os.pipe()
+    with open(reader, "rb") as output:
+        with open(writer, "wb"):
+            process = await spawn("export", stdout=writer)
+            await until_full(writer)
+        process.send_signal(signal.SIGINT)
+        assert (await ending(process))[0] == 130
+        with pytest.raises(CutOff):
+            read(output.read())
+
+
+async def test_the_shell_prints_into_its_pipe_again_after_ctrl_c(shell: Shell, tmp_path: Path) -> None:
+    shell.seed({b"large": LARGE.encode(), b"small": b"still printing"})
+    (reader, writer), (keyboard, terminal) = os.pipe(), os.openpty()
+    with open(reader, "rb") as output, open(writer, "wb") as ours, open(keyboard, "wb", 0) as keys, open(terminal):
+        process = await asyncio.create_subprocess_exec(
+            *(sys.executable, "-m", "paxoskv", "shell", "--endpoints", shell.endpoints, "--timeout", "60"),
+            stdin=terminal,
+            stdout=writer,
+            stderr=asyncio.subprocess.PIPE,
+            env=os.environ | {"XDG_STATE_HOME": str(tmp_path), "TERM": "dumb"},
+        )
+        try:
+            keys.write(b"range large\n")
+            await until_full(writer)
+            ours.close()
+            process.send_signal(signal.SIGINT)
+            assert await asyncio.wait_for(process.stderr.readline(), PATIENCE_S) == b"\n", "it ends the line of ^C"
+            keys.write(b"get small\nexit\n")
+            printed = await asyncio.wait_for(asyncio.to_thread(output.read), PATIENCE_S)
+        finally:
+            if process.returncode is None:
+                process.terminate()
+            await ending(process)
+    assert (b"still printing\n" in printed, LARGE.encode() in printed) == (True, False)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 async def test_a_local_cluster_stops_as_usual_although_its_reader_has_stalled(
-    spawn: Spawn, pipe: int, ports: PortLease, tmp_path: Path
+    spawn: Spawn, pipe: int, ports: PortLease, tmp_path: Path, number: int
 ) -> None:
     """A service manager would take any other exit code for a failure."""
     where = "--dir", str(tmp_path / "cluster"), "--base-port", str(ports.base(nodes=1))
@@ -78,7 +143,7 @@ async def test_a_local_cluster_stops_as_usual_although_its_reader_has_stalled(
         assert message, "the command has ended"
     while has_room(pipe):
         os.write(pipe, bytes(select.PIPE_BUF))
-    process.terminate()
+    process.send_signal(number)
     assert (await ending(process))[0] == 0
 
 
