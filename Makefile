@@ -33,6 +33,8 @@ ARGS ?=
 PYTEST := $(BIN)/python -m pytest $(PARALLEL)
 # pytest imports a file before it looks at its marks. The other files need packages that `make test` does not install.
 FILES_WITH_CORE_TESTS = $(sort $(shell grep -rlF --include='test_*.py' mark.core tests))
+# The rules of Paxos run first, because a broken rule explains the failures of other tests.
+RULES_FIRST = $(filter tests/paper/%,$(FILES_WITH_CORE_TESTS)) $(filter-out tests/paper/%,$(FILES_WITH_CORE_TESTS))
 # Simulated runs per mutant, to count the seeds that it takes; 0 for none.
 MUTANT_SEEDS ?= 0
 FUZZ_INPUTS ?= 1000000
@@ -50,7 +52,7 @@ run: $(RUNNABLE)  ## install what a node needs, and run 3 nodes in the foregroun
 	@exec $(BIN)/paxoskv cluster up --dir .paxoskv $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
 test: $(TESTABLE)  ## the tests marked `core`: Paxos, storage, the node, the client, commands, killed nodes
-	@exec $(PYTEST) -m core $(ARGS) $(FILES_WITH_CORE_TESTS)
+	@exec $(PYTEST) -m core $(ARGS) $(RULES_FIRST)
 
 test-rest: $(INSTALLED)  ## the tests that `make test` leaves out, except the long ones
 	@exec $(PYTEST) -m 'not core' $(ARGS)
@@ -94,7 +96,7 @@ etcd: $(INSTALLED)  ## run the test suites of etcd and its clients, and Patroni,
 	@exec $(BIN)/python -m scripts.etcd $(SUITES)
 
 network: $(INSTALLED)  ## try a deployment with TLS and users in network namespaces; needs root, and Linux
-	PATH="$(CURDIR)/.venv/bin:$$PATH" deploy/try-network.sh
+	PATH="$$PWD/.venv/bin:$$PATH" deploy/try-network.sh
 
 seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in build/release
 	@exec $(BIN)/python -m scripts.release --only seeds slowness overload deploys progress

@@ -134,7 +134,7 @@ def test_prometheus_takes_the_alarms_and_the_example_in_their_head(tmp_path: Pat
     scraping = example[1].replace("#   ", "").replace("/etc/prometheus/paxoskv-ca.pem", str(authority))
     (job,) = yaml.safe_load(scraping)["scrape_configs"]
     assert (job["job_name"], job["scheme"], job["tls_config"]) == ("paxoskv", "https", {"ca_file": str(authority)})
-    (tmp_path / "prometheus.yml").write_text(f"rule_files: [{DEPLOY / 'alerts.yml'}]\n{scraping}")
+    (tmp_path / "prometheus.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")]}) + scraping)
     assert f"{alerts.count('- alert: ')} rules found" in promtool("check", "config", "prometheus.yml", cwd=tmp_path)
 
 

@@ -15,7 +15,8 @@ import paxoskv.compat.redis
 import paxoskv.testing
 from tests.manual import PAGES, ROOT, read
 
-REFERENCE = read("docs/api.md")
+PAGE = "docs/api.md"
+REFERENCE = read(PAGE)
 MODULES = (paxoskv, paxoskv.sync, paxoskv.ops, paxoskv.testing, paxoskv.compat.redis)
 GROUPS = {"RANGE": "prefix, start, end", "FILTERS": "created, modified"}
 """The reference's abbreviations for several arguments."""
@@ -34,7 +35,7 @@ def public_members(kind: type) -> set[str]:
 @pytest.mark.parametrize("module", MODULES, ids=lambda module: module.__name__)
 def test_every_public_name_is_in_the_reference(module: ModuleType) -> None:
     errors = read("docs/client.md").partition("## Errors")[2].partition("\n## ")[0]
-    assert set(module.__all__) - names_in(REFERENCE) - names_in(errors) == set()
+    assert set(module.__all__) - names_in(REFERENCE) - names_in(errors) == set(), f"{PAGE} lacks these names"
 
 
 @pytest.mark.parametrize("module", MODULES, ids=lambda module: module.__name__)
@@ -42,7 +43,9 @@ def test_every_method_and_field_is_in_the_reference(module: ModuleType) -> None:
     exported = (getattr(module, name) for name in module.__all__)
     classes = [one for one in exported if inspect.isclass(one) and not issubclass(one, Exception)]
     written = names_in(REFERENCE)
-    assert [f"{one.__name__}.{name}" for one in classes for name in public_members(one) - written] == []
+    assert [f"{one.__name__}.{name}" for one in classes for name in public_members(one) - written] == [], (
+        f"{PAGE} lacks these methods or fields"
+    )
 
 
 def signatures() -> Iterator[tuple[str, str, str, list[str]]]:
@@ -73,7 +76,8 @@ def test_a_signature_has_the_arguments_of_the_code(section: str, row: str, name:
     implied = {"self", "kv", "name", "prefix", "key"} if section == "Recipes" and name == row else {"self"}
     found = [getattr(owner, name) for owner in owners_of(section, row) if callable(getattr(owner, name, None))]
     taken = [{one for one in inspect.signature(function).parameters if one not in implied} for function in found]
-    assert set(shown) in taken
+    in_code = " or ".join(dict.fromkeys(str(sorted(names)) for names in taken)) or "no such function"
+    assert set(shown) in taken, f"{PAGE} gives `{name}` under {section!r} {sorted(shown)}, but the code has {in_code}"
 
 
 def test_every_name_that_the_manual_gives_can_be_imported() -> None:

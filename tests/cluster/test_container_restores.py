@@ -5,6 +5,7 @@ paxoskv is real. A volume is a folder, and a container is a command with that fo
 
 from __future__ import annotations
 
+import shlex
 import shutil
 import subprocess
 import sys
@@ -39,7 +40,7 @@ kubectl() {
 
 
 def paste(directory: Path, text: str) -> subprocess.CompletedProcess[str]:
-    command = ["bash", "-c", f"PATH={Path(sys.executable).parent}:$PATH\n{STAND_INS}{text}"]
+    command = ["bash", "-c", f"PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH\n{STAND_INS}{text}"]
     return subprocess.run(command, cwd=directory, input="", capture_output=True, text=True, timeout=120, check=False)
 
 

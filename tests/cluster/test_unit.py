@@ -87,7 +87,7 @@ def told(manager: socket.socket, word: str) -> list[str]:
 def test_the_unit_serves_with_tls_before_it_reports_ready(place: Path, ports: PortLease, is_own_user: bool) -> None:
     unit = dict(line.partition("=")[::2] for line in read("deploy/paxoskv@.service").splitlines() if "=" in line)
     here = {
-        "/opt/paxoskv/bin": str(Path(sys.executable).parent),
+        "/opt/paxoskv/bin": shlex.quote(str(Path(sys.executable).parent)),
         "/etc/paxoskv": f"{place}/etc",
         "%S": f"{place}/lib",
         "%i": "1",
@@ -151,7 +151,8 @@ def test_systemd_understands_every_line(tmp_path: Path) -> None:
     if shutil.which("systemd-analyze") is None:
         pytest.skip("NOT TESTED: whether systemd understands the unit; there is no systemd-analyze")
     unit = tmp_path / "paxoskv@2.service"
-    unit.write_text(read("deploy/paxoskv@.service").replace("/opt/paxoskv/bin/paxoskv", sys.executable))
+    (program := tmp_path / "paxoskv").symlink_to(sys.executable)  # systemd refuses a quote in the path of a program
+    unit.write_text(read("deploy/paxoskv@.service").replace("/opt/paxoskv/bin/paxoskv", str(program)))
     done = subprocess.run(["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout + done.stderr) == (0, "")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -199,11 +200,11 @@ def test_a_table_is_never_written_into_another_section(stored, tmp_path):
         ("bare --row put:1:tls", "without TLS"),
         ("bare --row put:tls", "is not OP:CLIENTS"),
         ("etcd --etcd no-such-etcd", "there is no program no-such-etcd"),
-        (f"page --etcd {sys.executable}", "is not etcd"),
+        (f"page --etcd {shlex.quote(sys.executable)}", "is not etcd"),
     ],
 )
 def test_a_wrong_option_is_refused_before_anything_starts(arguments, message):
-    result = CliRunner().invoke(main, arguments.split())
+    result = CliRunner().invoke(main, shlex.split(arguments))
     assert result.exit_code
     assert message in result.output
 

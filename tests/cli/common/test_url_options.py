@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import shlex
 import sys
 import tarfile
 from contextlib import ExitStack
@@ -137,7 +138,7 @@ def test_a_login_is_saved_for_the_plain_endpoints(call: Call, url, address, file
 
 @pytest.mark.parametrize("command", ["lock", "watch"])
 def test_a_child_gets_plain_endpoints_and_the_other_variables(call: Call, url, address, ca, tmp_path, command):
-    script = f"env > seen && {sys.executable} -m paxoskv put child {command}"
+    script = f"env > seen && {shlex.quote(sys.executable)} -m paxoskv put child {command}"
     call("put", "k", "v")
     words = ("l", "sh", "-c", script) if command == "lock" else ("k", "--initial", "--limit", "1", "--exec", script)
     assert call(command, *words).code == 0
@@ -156,10 +157,8 @@ def test_the_child_of_a_watch_keeps_tls_if_a_flag_has_named_the_ca(call: Call, u
     call("put", "k", "v")
     monkeypatch.setenv("PAXOSKV_ENDPOINTS", url.partition("?")[0])
     flags = [f"--{part}" for part in files[1:].split("&")] + options
-    assert (
-        call("watch", "k", "--initial", "--limit", "1", "--exec", f"{sys.executable} -m paxoskv get k", *flags).code
-        == 0
-    )
+    script = f"{shlex.quote(sys.executable)} -m paxoskv get k"
+    assert call("watch", "k", "--initial", "--limit", "1", "--exec", script, *flags).code == 0
 
 
 def test_a_password_file_serves_commands_and_login(call: Call, address, files, tmp_path, monkeypatch):

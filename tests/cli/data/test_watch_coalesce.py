@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shlex
 import sys
 from pathlib import Path
 
@@ -56,7 +57,8 @@ async def test_the_command_gets_the_current_value_of_a_single_key(shell: Shell, 
 
 async def test_the_command_reads_the_cluster_that_a_flag_has_named(shell: Shell) -> None:
     shell.seed(INSTANCES)
-    command = f'test "$PAXOSKV_ENDPOINTS" = {shell.endpoints} && {sys.executable} -m paxoskv range web/ --count'
+    python = shlex.quote(sys.executable)
+    command = f'test "$PAXOSKV_ENDPOINTS" = {shell.endpoints} && {python} -m paxoskv range web/ --count'
     told = await shell(*WEB, "--initial", "--limit", "1", "--exec", command)
     assert (told.code, told.out.splitlines()[0]) == (0, b"40")
 

@@ -41,8 +41,8 @@ def test_the_first_process_of_a_container_ends_at_sigterm(tmp_path: Path, ports:
 def test_standard_streams_that_are_closed_are_replaced() -> None:
     """R36: what a program opens next would get their numbers; an event loop aborts when it closes such a one."""
     script = "from paxoskv import __main__ as it; it._open_missing_streams(); import os; print(os.open('/', 0))"
-    shell = f'exec "{sys.executable}" -c "{script}" 2>&- <&-'
-    done = subprocess.run(["sh", "-c", shell], capture_output=True, text=True, timeout=60, check=True)
+    command = ["sh", "-c", 'exec "$@" 2>&- <&-', "sh", sys.executable, "-c", script]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
     assert int(done.stdout) > 2
 
 
