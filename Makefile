@@ -98,10 +98,10 @@ etcd: $(INSTALLED)  ## run the test suites of etcd and its clients, and Patroni,
 network: $(INSTALLED)  ## try a deployment with TLS and users in network namespaces; needs root, and Linux
 	PATH="$$PWD/.venv/bin:$$PATH" deploy/try-network.sh
 
-seeds: $(INSTALLED)  ## run the release's simulations with fresh seeds; logs in build/release
-	@exec $(BIN)/python -m scripts.release --only seeds slowness overload deploys progress
+seeds: $(INSTALLED)  ## run the release's simulations at full size, with fresh seeds; logs in build/release
+	@exec $(BIN)/python -m scripts.release --full seeds slowness overload deploys progress
 
-release: $(INSTALLED)  ## every check that a release needs; a second run repeats only what has failed or is out of date
+release: $(INSTALLED)  ## all tests, and a sample of each long check; a second run repeats only what has failed or is out of date
 	@exec $(BIN)/python -m scripts.release
 
 prove: $(INSTALLED)  ## long runs of all verification tools, hours: simulations, real clusters with faults, exhaustive runs, mutants, fuzzing

@@ -1,4 +1,4 @@
-"""Which trial runs which files of deploy/, and the stamps of the trials that have passed."""
+"""Which trial runs which files, and the stamps of the trials that have passed."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from scripts.deploy.files import DEPLOY, ROOT
+from scripts.deploy.files import ROOT
 from scripts.etcd.tools import output
 
 STAMPS = ROOT / "build/release/deploy"
@@ -21,7 +21,9 @@ TRIED = {
     "kubernetes": ("kubernetes.yaml", "embedded-kubernetes.yaml", "embedded-app.py"),
     "alerts": ("alerts.yml",),
 }
-"""The files that each trial runs. Its stamp depends on these alone, and not on the package."""
+"""The files of deploy/ that each trial runs."""
+TRIED_SOURCES = {"power": ("paxoskv/storage", "paxoskv/backup", "paxoskv/internal/flushing.py")}
+"""The code that a trial is there to test. A stamp does not depend on the rest of the package."""
 _PREPARATIONS = {
     **dict.fromkeys(("systemd", "backups", "image", "power"), ("download",)),
     **dict.fromkeys(("compose", "embedded-compose"), ("download", "image")),
@@ -53,12 +55,23 @@ def with_preparations(trials: Sequence[str]) -> list[str]:
 
 def _digest(trial: str, commit: str | None = None) -> str:
     """Return the hash of a trial's files, as they are now or as they were in a commit."""
-    texts = [_PROSE.sub("", _text(name, commit)) for name in TRIED[trial]]
+    texts = [_PROSE.sub("", _text(f"deploy/{name}", commit)) for name in TRIED[trial]]
+    for path in TRIED_SOURCES.get(trial, ()):
+        texts += [f"{name}\0{_text(name, commit)}" for name in _modules(path, commit)]
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()
+
+
+def _modules(path: str, commit: str | None) -> list[str]:
+    """Return the Python files at a path of the repository, which is a file or a folder."""
+    if commit is None:
+        names = [str(file.relative_to(ROOT)) for file in (ROOT / path, *(ROOT / path).rglob("*")) if file.is_file()]
+    else:
+        names = output("git", "-C", ROOT, "ls-tree", "-r", "--name-only", commit, path).splitlines()
+    return sorted(name for name in names if name.endswith(".py"))
 
 
 def _text(name: str, commit: str | None) -> str:
     if commit is None:
-        return (DEPLOY / name).read_text()
-    existed = output("git", "-C", DEPLOY, "ls-tree", commit, name)
-    return output("git", "-C", DEPLOY, "show", f"{commit}:./{name}") if existed else ""
+        return (ROOT / name).read_text()
+    existed = output("git", "-C", ROOT, "ls-tree", commit, name)
+    return output("git", "-C", ROOT, "show", f"{commit}:{name}") if existed else ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import re
 import signal
 import subprocess
 import sys
@@ -17,64 +18,19 @@ from msgspec.structs import replace
 
 from scripts.deploy import stamps
 from scripts.etcd.tools import output
-from scripts.release import attempts, inputs
+from scripts.release import attempts, inputs, table
 from scripts.release.attempts import Attempt
+from scripts.release.steps import SEED, STEPS, command_of, full_run_of, step_of
 from scripts.upgrade import PREVIOUS_RELEASE
 
 ROOT = Path(__file__).parents[2]
 LOGS = ROOT / "build/release"
 RECORD_NAME = "attempts.jsonl"
 VERSION_FILE = "paxoskv/version.py"
-
-# The commands find the seed of their attempt in the shell variable SEED.
-PYTEST = "-m pytest -n 4 --dist worksteal -o faulthandler_timeout=600 --durations=20 --hypothesis-seed=$SEED"
-AS_USER = "PAXOSKV_LONG_TESTS=1 PAXOSKV_REQUIRE_BROWSER=1 .ci/without-root --or-fail"
-AS_ROOT = "{ test $(id -u) = 0 || ! echo 'This step needs root.'; } && PAXOSKV_LONG_TESTS=1"
-VERIFY = "paxoskv verify --seed $SEED"
-SLOW_SYNCS = f"{VERIFY} --seconds 30 --faults slow-fsync-kill"
-HUNG_DISKS = f"{VERIFY} --seconds 60 --faults hung-disks"
-PROGRESS = "nice -n 19 python -m tests.paxos.progress"
-MEMORY = f"{VERIFY} --seconds 10 --faults memory"
-CROWD = "tests/cluster/test_crowd.py"
-"""Its TLS handshakes need all cores. Beside other long tests, a slow machine cannot finish them in time."""
-
-SIMULATED = {
-    "deploys": "nice -n 19 python -m scripts.deploy.seeds 100 --first-seed $SEED",
-    "slowness": "nice -n 19 paxoskv simulate --seeds 60 --faults slowness --first-seed $SEED",
-    "overload": "nice -n 19 paxoskv simulate --seeds 20 --faults overload --first-seed $SEED",
-    "progress": f"{PROGRESS} 3 && {PROGRESS} 5 --sample 2000 --seed $SEED",
-    "seeds": "nice -n 19 paxoskv simulate --seeds 1000 --first-seed $SEED",
-}
-"""These run on virtual time, so they can use the processor time that the waiting steps leave. They begin first, because
-they are the most likely to need a fix."""
-WAITING = {
-    "lint": "make lint docs",
-    "upgrade": "python -m scripts.upgrade --tls --round-trip-ms 150",
-    "slow-syncs": f"{SLOW_SYNCS} --nodes 3 && {SLOW_SYNCS} --nodes 5",
-    "hung-disks": f"{HUNG_DISKS} --nodes 3 && {HUNG_DISKS} --nodes 5",
-    "verify": f"{VERIFY} --seconds 30 --nodes 5 && {VERIFY} --seconds 60 --recipes",
-    "hosts": f"{AS_USER} python {PYTEST} tests/hosts",
-    "hosts-newest": f".ci/set-up-newest -e '.[dev]' && {AS_USER} .venv/newest/bin/python {PYTEST} tests/hosts",
-    "etcd": "make etcd SUITES=--no-skip",
-    "redis-py": "python -m scripts.redis_py",
-}
-"""These leave processors idle. They run one at a time, because they have real deadlines and some use fixed ports."""
-BUSY = {
-    "crowd": f"{AS_USER} python {PYTEST} {CROWD}",
-    "long": f"{AS_USER} python {PYTEST} --ignore=tests/hosts --ignore={CROWD} -m 'long and not root'",
-    "tests": f"{AS_USER} .ci/other-sqlite --or-fail python {PYTEST} --ignore=tests/hosts -m 'not long and not root'",
-    "root": f"{AS_ROOT} python {PYTEST} -m root",
-    "memory": f"{MEMORY} && {MEMORY} --tls",
-    "endurance": "python -m scripts.endurance --seed $SEED",
-    "growth": "python -m scripts.measure growth --recipe Lock --recipe Queue.claim --workers 5 --units 2000",
-    "previous": "python -m scripts.release.previous",
-    "mutants": "make mutants",
-    "fuzz": "python -m scripts.fuzz --jobs 2 --inputs 300000 --seed $SEED",
-}
-"""Each of these has the machine to itself."""
-STEPS = SIMULATED | WAITING | BUSY
 TRIALS = "test-deploy"
 """The name under which the trials of the files in deploy/ are recorded."""
+SKIPPED = re.compile(rb"^(?:== NOT RUN|(?:=+ )?\d+ skipped|0 of 0 mutants).*", re.MULTILINE)
+"""The lines with which a script of .ci, pytest and the mutants say that they ran nothing, although they exit with 0."""
 
 
 def git(*arguments: str) -> str:
@@ -88,18 +44,19 @@ def runs_of(step: str) -> list[Attempt]:
 
 
 def changes_since(passed: Attempt) -> list[str]:
-    """Return the files that a step reads, and that have changed since its pass was made or accepted."""
+    """Return what has changed of a step's command and of the files that it reads, since its pass or acceptance."""
     commit = passed.accepted_at or passed.commit
     names = git("diff", "--name-only", "--no-renames", commit, "--").splitlines()
     if VERSION_FILE in names and not git("diff", "-I^__version__ = ", commit, "--", VERSION_FILE):
         names[names.index(VERSION_FILE)] = inputs.VERSION_NUMBER
-    return [name for name in names if inputs.is_read(name, passed.step)]
+    changed = [name for name in names if inputs.is_read(name, step_of(passed.step))]
+    return changed if passed.command == command_of(passed.step) else ["its command", *changed]
 
 
 def run_step(step: str, command: str, commit: str) -> None:
-    """Run a command with its output in a new log, and record the attempt. A seed is kept until it has passed."""
+    """Run a command with its output in a new log, and record the attempt. Only a full run draws a seed."""
     runs = runs_of(step)
-    seed = attempts.seed_to_repeat(runs) or random.randrange(10**7, 10**9)
+    seed = SEED if step == step_of(step) else attempts.seed_to_repeat(runs) or random.randrange(10**7, 10**9)
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"}
     # After Ctrl-C, the shell waits for the command and then dies of SIGINT. No exit code can be mistaken for that.
     line = f"trap 'trap - INT; kill -INT $$' INT; SEED={seed}; {command}"
@@ -107,31 +64,37 @@ def run_step(step: str, command: str, commit: str) -> None:
     with (LOGS / f"{step}-{len(runs) + 1}-{seed}.log").open("a") as log:
         click.echo(f"{step}: SEED={seed}; {command} > {log.name}")
         began = time.strftime("%Y-%m-%d %H:%M")
-        attempt = Attempt(step, commit, seed, "started", Path(log.name).name, PREVIOUS_RELEASE, began)
+        attempt = Attempt(step, commit, seed, "started", Path(log.name).name, PREVIOUS_RELEASE, began, command=command)
         attempts.append(LOGS / RECORD_NAME, attempt)
         code = subprocess.call(
             line, shell=True, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
     if code != -signal.SIGINT:
         seconds = round(time.monotonic() - began_s)
-        attempts.append(LOGS / RECORD_NAME, replace(attempt, result="failed" if code else "passed", seconds=seconds))
-        click.echo(f"{step}: {'FAILED' if code else 'passed'} after {seconds} s")
+        if skipped := SKIPPED.search(Path(log.name).read_bytes()):
+            click.echo(f"{step}: a skipped step fails: {skipped[0].decode(errors='replace')}")
+        has_failed = bool(code or skipped)
+        ended = replace(attempt, result="failed" if has_failed else "passed", seconds=seconds)
+        attempts.append(LOGS / RECORD_NAME, ended)
+        click.echo(f"{step}: {'FAILED' if has_failed else 'passed'} after {seconds} s")
 
 
 def run_steps(steps: Sequence[str], commit: str) -> None:
     """Run the simulated steps beside the waiting ones, and then the others."""
+
+    def of_kind(kind: str) -> list[tuple[str, str, str]]:
+        return [(step, command_of(step), commit) for step in steps if STEPS[step_of(step)].kind == kind]
+
     # All simulations begin at once, so that none begins after Ctrl-C has ended the others.
-    simulations = [Thread(target=run_step, args=(step, STEPS[step], commit)) for step in SIMULATED if step in steps]
+    simulations = [Thread(target=run_step, args=arguments) for arguments in of_kind("simulated")]
     for simulation in simulations:
         simulation.start()
-    for step in steps:
-        if step in WAITING:
-            run_step(step, STEPS[step], commit)
+    for arguments in of_kind("waiting"):
+        run_step(*arguments)
     for simulation in simulations:
         simulation.join()
-    for step in steps:
-        if step not in SIMULATED | WAITING:
-            run_step(step, STEPS[step], commit)
+    for arguments in of_kind("busy"):
+        run_step(*arguments)
 
 
 def explain(step: str, cause: str) -> None:
@@ -154,12 +117,12 @@ def accept(steps: Sequence[str], commit: str) -> None:
     for step in open_steps(steps):
         passed = runs_of(step)[-1]
         click.echo(f"{step} is accepted although these have changed: {', '.join(changes_since(passed))}")
-        attempts.append(LOGS / RECORD_NAME, replace(passed, accepted_at=commit))
+        attempts.append(LOGS / RECORD_NAME, replace(passed, accepted_at=commit, command=command_of(step)))
 
 
 def describe_pass(passed: Attempt) -> str:
     """Return a line with the commit and time of a pass, and with the reason if it is out of date."""
-    line = f"{passed.step:<13} passed at {passed.commit}, began {passed.began}, took {passed.seconds:>5} s"
+    line = f"{passed.step:<17} passed at {passed.commit}, began {passed.began}, took {passed.seconds:>5} s"
     if passed.step != TRIALS and (changed := changes_since(passed)):
         others = f" and {len(changed) - 1} more" if changed[1:] else ""
         return f"{line}; OUT OF DATE because of {changed[0]}{others}"
@@ -184,9 +147,30 @@ def open_steps(steps: Iterable[str]) -> list[str]:
     return [step for step in steps if not attempts.has_passed(runs := runs_of(step)) or changes_since(runs[-1])]
 
 
+def print_table() -> None:
+    """Print the results for Verification: every step, and each full run that has passed for this release."""
+    names = [name for step in STEPS for name in (step, full_run_of(step))]
+    click.echo("\nFor the results in docs/proof.md:\n")
+    for line in table.lines([runs[-1] for runs in map(runs_of, names) if attempts.has_passed(runs)]):
+        click.echo(line)
+    click.echo()
+
+
+def judge(steps: Sequence[str], open_trials: Sequence[str] = ()) -> None:
+    """Print the summary. Raises: ClickException unless all steps and trials have passed, and failures are explained."""
+    print_summary(steps)
+    left = open_steps(step for step in steps if step != TRIALS) + [f"the trial {trial}" for trial in open_trials]
+    if left:
+        raise click.ClickException(f"not passed yet, or out of date: {', '.join(left)}")
+    if left := [step for step in steps if attempts.unexplained(runs_of(step))]:
+        remedy = "Find each cause, and record it with `python -m scripts.release --explain STEP CAUSE`"
+        raise click.ClickException(f"these steps have failures that are not explained: {', '.join(left)}. {remedy}")
+
+
 @click.command()
 @click.argument("steps", nargs=-1, type=click.Choice(list(STEPS)))
 @click.option("--only", is_flag=True, help="Let the exit code depend on the named steps alone.")
+@click.option("--full", is_flag=True, help="Run the named steps, or all sampled ones, at full size with fresh seeds.")
 @click.option(
     "--accept", "accepts", is_flag=True, help="Let the named steps' passes count although files have changed."
 )
@@ -197,20 +181,26 @@ def open_steps(steps: Iterable[str]) -> list[str]:
     metavar="STEP CAUSE",
     help="Record the cause of a step's oldest unexplained failure, and run nothing.",
 )
-def main(steps: tuple[str, ...], only: bool, accepts: bool, explanation: tuple[str, str] | None) -> None:
+def main(steps: tuple[str, ...], only: bool, full: bool, accepts: bool, explanation: tuple[str, str] | None) -> None:
     """Run the named steps, or all that lack a current pass. The logs and attempts.jsonl are in build/release.
 
-    Without names, it also runs the trials of the files in deploy/ that have changed since the last release.
+    Without names, it also runs the trials of `make test-deploy` whose files have changed since the last release.
 
-    A step keeps its seed until it passes. The exit code is 0 only when every step and trial has passed, and every
-    failure is explained. A pass is out of date once a file that the step reads has changed. If the step runs none of
-    the changed code, --accept lets its pass count until the next such change, and runs nothing.
+    The steps run samples of the long checks, with a fixed seed. The exit code is 0 only when every step and trial has
+    passed, and every failure is explained. A pass is out of date once the step's command, or a file that it reads, has
+    changed. If the step runs none of the changed code, --accept lets its pass count until the next such change, and
+    runs nothing.
+
+    A run with --full is recorded as STEP-full, and keeps its seed until it passes. The exit code then depends on those
+    runs alone, and they do not count for the release.
     """
     if explanation:
         explain(*explanation)
         return
     if only and not steps:
         raise click.UsageError("--only needs the names of steps")
+    if full:
+        steps = tuple(map(full_run_of, steps or (name for name, step in STEPS.items() if step.sample)))
     if changed := git("status", "--porcelain"):
         raise click.ClickException(f"an attempt is recorded with its commit, so commit these files first:\n{changed}")
     commit = git("rev-parse", "--short=12", "HEAD")
@@ -223,15 +213,13 @@ def main(steps: tuple[str, ...], only: bool, accepts: bool, explanation: tuple[s
     if trials and not steps:
         run_step(TRIALS, f"python -m scripts.deploy {' '.join(stamps.with_preparations(trials))}", commit)
 
-    judged = steps if only else (*STEPS, TRIALS)
-    print_summary(judged)
-    open_trials = [f"the trial {trial}" for trial in stamps.open_trials(PREVIOUS_RELEASE)]
-    if left := open_steps(steps) if only else open_steps(STEPS) + open_trials:
-        raise click.ClickException(f"not passed yet, or out of date: {', '.join(left)}")
-    if left := [step for step in judged if attempts.unexplained(runs_of(step))]:
-        remedy = "Find each cause, and record it with `python -m scripts.release --explain STEP CAUSE`"
-        raise click.ClickException(f"these steps have failures that are not explained: {', '.join(left)}. {remedy}")
-    click.echo("The named steps have passed." if only else "All steps have passed.")
+    if only or full:
+        judge(steps)
+        click.echo("The named steps have passed.")
+    else:
+        judge([*STEPS, TRIALS], stamps.open_trials(PREVIOUS_RELEASE))
+        print_table()
+        click.echo("All steps have passed.")
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
     log: the name of the run's log, which no other run has.
     previous_release: tells releases apart, because the number of the next one may still change.
     accepted_at: a later commit for which somebody has accepted the pass.
+    command: a pass counts only while its step has this command.
     """
 
     step: str
@@ -28,6 +29,7 @@ class Attempt(msgspec.Struct, frozen=True, omit_defaults=True):
     seconds: int = 0
     cause: str = ""
     accepted_at: str = ""
+    command: str = ""
 
 
 def append(record: Path, attempt: Attempt) -> None:
@@ -50,7 +52,7 @@ def read(record: Path, previous_release: str, step: str) -> list[Attempt]:
 
 
 def has_passed(runs: Sequence[Attempt]) -> bool:
-    """Return whether the last run has passed. No new seed is drawn before then, so every seed has passed."""
+    """Return whether the last run has passed. A full run draws no new seed before then."""
     return bool(runs) and runs[-1].result == "passed"
 
 

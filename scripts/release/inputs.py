@@ -7,19 +7,28 @@ from fnmatch import fnmatchcase
 VERSION_NUMBER = "the version number"
 """Stands for paxoskv/version.py if nothing else in that file has changed."""
 
-_PYTEST = frozenset({"tests", "long", "root", "crowd", "hosts", "hosts-newest"})
-_MANUAL = frozenset({"lint", "tests", "long", "previous"})
+_SHORT_TESTS = frozenset({"readme", "tests"})
+_PYTEST = _SHORT_TESTS | {"long", "root", "crowd", "hosts", "hosts-newest"}
+_MANUAL = _SHORT_TESTS | {"lint", "long", "previous"}
+_TESTS_OF_SIMULATOR = _SHORT_TESTS | {"lint", "long", "mutants"}
+_SIMULATOR = _TESTS_OF_SIMULATOR | {"seeds", "slowness", "overload", "deploys", "progress", "fuzz", "previous"}
+"""The fuzzer runs simulated nodes, `progress` uses the invariants, and the manual's examples run `simulate`."""
 _READERS = {
-    VERSION_NUMBER: {"lint", "tests", "long", "upgrade", "previous"},
+    VERSION_NUMBER: _MANUAL | {"upgrade"},
+    "docs/proof.md": {"lint"},
     "docs/example/*": _MANUAL | {"hosts", "hosts-newest"},
     "docs/frameworks.md": _MANUAL | {"hosts", "hosts-newest"},
     "docs/*": _MANUAL | {"root"},
     "README.md": _MANUAL,
     "CHANGELOG.md": _MANUAL,
-    "*.md": {"lint", "tests"},
+    "*.md": _SHORT_TESTS | {"lint"},
+    "paxoskv/verification/simulator/*": _SIMULATOR,
+    "tests/verification/simulator/*": _TESTS_OF_SIMULATOR,
     "tests/released/commits.toml": _PYTEST | {"upgrade", "previous"},
     "tests/*": _PYTEST | {"lint", "mutants", "progress"},
     "scripts/release/previous.*": {"lint", "tests", "previous"},
+    "scripts/release/readme.sh": _SHORT_TESTS,
+    "scripts/release/steps.py": {"lint", "tests"},  # A step whose command has changed is out of date anyway.
 }
 """The first pattern that matches a file names the steps that read it. Every step reads all other files."""
 

@@ -1,8 +1,10 @@
 """The checks of a release fail when they should."""
 
+import itertools
 import json
 import re
 import subprocess
+import sys
 import tomllib
 from contextlib import suppress
 from threading import Barrier
@@ -11,12 +13,16 @@ import pytest
 from click.testing import CliRunner
 
 from scripts.deploy import __main__ as deploy, stamps
+from scripts.deploy.files import DEPLOY
 from scripts.etcd import __main__ as suites
 from scripts.etcd.tools import program
 from scripts.mutants import generate
 from scripts.mutants.generate import changed_lines, spare_other_lines
-from scripts.release import __main__ as release, branches, inputs, previous
-from tests.manual import PAGES, read
+from scripts.mutants.report import summary
+from scripts.release import __main__ as release, branches, inputs, previous, steps, table
+from scripts.release.attempts import Attempt
+from scripts.release.steps import Step
+from tests.manual import PAGES, ROOT, read
 
 GIT = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
 
@@ -40,6 +46,10 @@ class Clone:
         return result.exit_code, (self.root / "ran").read_text().split()
 
 
+def busy(command, **sizes):
+    return Step("busy", "B", command, **sizes)
+
+
 @pytest.fixture
 def clone(tmp_path, monkeypatch):
     clone = Clone(tmp_path)
@@ -49,8 +59,10 @@ def clone(tmp_path, monkeypatch):
     monkeypatch.setattr(release, "ROOT", tmp_path)
     monkeypatch.setattr(release, "LOGS", tmp_path / "logs")
     monkeypatch.setattr(release, "PREVIOUS_RELEASE", "previous")
-    monkeypatch.setattr(release, "STEPS", {"one": "echo one >>ran; test ! -e broken", "verify": "echo verify >>ran"})
-    monkeypatch.setattr(stamps, "DEPLOY", tmp_path / "deploy")
+    stand_ins = {"one": busy("echo one >>ran; test ! -e broken"), "verify": Step("waiting", "A", "echo verify >>ran")}
+    for module in (release, steps, table):
+        monkeypatch.setattr(module, "STEPS", stand_ins)
+    monkeypatch.setattr(stamps, "ROOT", tmp_path)
     monkeypatch.setattr(stamps, "STAMPS", tmp_path / "logs/deploy")
     monkeypatch.setattr(stamps, "TRIED", {"compose": ("compose.yaml",)})
     return clone
@@ -75,24 +87,113 @@ def test_a_failure_fails_the_release_until_its_step_has_passed_and_it_is_explain
 @pytest.mark.parametrize(
     ("ending", "result", "code"), [("false", "failed", 1), ("exit 130", "failed", 1), ("kill -INT $$", "started", 0)]
 )
-def test_a_step_repeats_its_seed_until_it_passes_and_keeps_every_log(clone, ending, result, code):
-    release.STEPS["verify"] = f"echo $SEED >>ran; echo first; {ending}"
-    _, [seed] = clone.release("--only", "verify")
-    release.STEPS["verify"] = "echo $SEED >>ran; echo later"
-    assert clone.release("--only", "verify") == (code, [seed])
-    assert f"verify-1-{seed}.log" in clone.output, "the summary still names the first attempt"
-    _, [fresh] = clone.release("--only", "verify")
+def test_a_full_run_repeats_its_seed_until_it_passes_and_keeps_every_log(clone, ending, result, code):
+    release.STEPS["verify"] = busy(f"echo $SEED >>ran; echo first; {ending}")
+    _, [seed] = clone.release("--full", "verify")
+    release.STEPS["verify"] = busy("echo $SEED >>ran; echo later")
+    assert clone.release("--full", "verify") == (code, [seed])
+    assert f"verify-full-1-{seed}.log" in clone.output, "the summary still names the first attempt"
+    _, [fresh] = clone.release("--full", "verify")
     assert fresh != seed
-    assert [(str(run.seed), run.result, (release.LOGS / run.log).read_text()) for run in release.runs_of("verify")] == [
+    runs = release.runs_of("verify-full")
+    assert [(str(run.seed), run.result, (release.LOGS / run.log).read_text()) for run in runs] == [
         (seed, result, "first\n"),
         (seed, "passed", "later\n"),
         (fresh, "passed", "later\n"),
     ]
 
 
+def test_a_release_runs_the_sample_with_the_same_seed_each_time(clone):
+    release.STEPS["verify"] = busy("echo SIZE $SEED >>ran", sample="few", full="many")
+    for _ in range(2):
+        assert clone.release("--only", "verify") == (0, ["few", str(steps.SEED)])
+
+
+def test_a_full_run_neither_passes_nor_fails_the_release(clone):
+    release.STEPS["verify"] = busy("echo SIZE >>ran; test SIZE = few -o ! -e broken", sample="few", full="many")
+    assert clone.release("--full") == (0, ["many"])
+    assert clone.release() == (0, ["one", "few"])
+    clone.shell("touch broken")
+    assert clone.release("--full") == (1, ["many"])
+    assert clone.release() == (0, [])
+    assert "longer" not in clone.output
+    assert clone.release("--explain", "verify-full", "a stray file") == (0, [])
+
+
+def test_the_table_gives_each_duration_and_tells_the_release_from_a_longer_run(clone):
+    release.STEPS["verify"] = busy("true", sample="few", full="many")
+    clone.release("--full")
+    assert clone.release()[0] == 0
+    commit, seed = release.git("rev-parse", "HEAD")[:8], release.runs_of("verify-full")[0].seed
+    assert re.findall(rf"^\| (.+) \| passed at {commit} \| (.+) \| \d+ s \|$", clone.output, re.MULTILINE) == [
+        ("B", "release"),
+        ("B: `few`", "release"),
+        ("B: `many`", f"longer, seed {seed}"),
+    ]
+
+
+@pytest.mark.parametrize(("simulated_s", "minutes"), [(60, 7), (600, 14)])
+def test_the_time_of_a_release_leaves_out_longer_runs_and_what_runs_beside_other_steps(simulated_s, minutes):
+    seconds = {"seeds": simulated_s, "deploys": 30, "lint": 60, "etcd": 120, "long": 240, "long-full": 6000}
+    passes = [Attempt(step, "commit", 1, "passed", "log", seconds=taken) for step, taken in seconds.items()]
+    assert f" {minutes} minutes " in list(table.lines(passes))[-1]
+
+
+@pytest.mark.parametrize(
+    ("options", "code"), [("-k skipped", 1), ("-q -k skipped", 1), ("-k 'not test_'", 1), ("", 0), ("-q", 0)]
+)
+def test_a_step_fails_if_none_of_its_tests_ran(clone, options, code):
+    tests = "import pytest\ndef test_skipped(): pytest.skip()\ndef test_run(): pass"
+    (clone.root / "test_two.py").write_text(tests)
+    release.STEPS["verify"] = busy(f"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 python -m pytest test_two.py {options}")
+    assert clone.release("--only", "verify")[0] == code
+
+
+@pytest.mark.parametrize("line", ["== NOT RUN: a program is missing", summary([], 0)])
+def test_a_step_fails_if_it_says_that_it_ran_nothing(clone, line):
+    release.STEPS["verify"] = busy(f"echo '{line}'")
+    assert clone.release("--only", "verify") == (1, [])
+    assert f"a skipped step fails: {line}" in clone.output
+
+
+def test_a_changed_command_repeats_only_its_own_step(clone):
+    clone.release()
+    release.STEPS["one"] = busy("echo other >>ran")
+    assert clone.release() == (0, ["other"])
+
+
+def test_every_test_belongs_to_exactly_one_step():
+    for values in itertools.product([False, True], repeat=3):
+        marks = dict(zip(["core", "long", "root"], values, strict=True))
+        assert sum(eval(selection, {}, marks) for selection in steps.MARKS.values()) == 1, marks  # noqa: S307
+    assert all(f"-m '{selection}'" in steps.command_of(step) for step, selection in steps.MARKS.items())
+
+
+@pytest.mark.parametrize("name", [*steps.MARKS, "hosts", "crowd", "previous", "upgrade"])
+def test_the_tests_and_the_upgrade_are_never_sampled(name):
+    assert steps.command_of(name) == steps.command_of(steps.full_run_of(name))
+
+
+@pytest.mark.parametrize("name", steps.STEPS)
+def test_a_step_is_a_shell_command_with_a_place_for_its_size(name):
+    assert ("SIZE" in steps.STEPS[name].command) == bool(steps.STEPS[name].sample)
+    for run in (name, steps.full_run_of(name)):
+        subprocess.run(["sh", "-n", "-c", steps.command_of(run)], check=True)
+
+
+def test_the_scripts_that_a_change_of_the_simulator_leaves_valid_do_not_import_it():
+    spared = [step for step in steps.STEPS if not inputs.is_read("paxoskv/verification/simulator/world.py", step)]
+    assert {"upgrade", "verify", "endurance", "etcd", "hosts"} <= set(spared)
+    scripts = re.findall(r"-m (scripts[.\w]+)", " ".join(map(steps.command_of, spared)))
+    modules = [name if (ROOT / f"{name.replace('.', '/')}.py").exists() else f"{name}.__main__" for name in scripts]
+    program = f"import sys, paxoskv.cli.verification.verify, {', '.join(modules)}; print(*sys.modules)"
+    imported = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True).split()
+    assert "paxoskv.verification.simulator" not in imported
+
+
 def test_a_step_is_repeated_after_a_change_of_the_product(clone):
     del release.STEPS["one"]
-    release.STEPS["fuzz"] = "echo fuzz >>ran"
+    release.STEPS["fuzz"] = busy("echo fuzz >>ran")
     clone.release("verify")
     clone.shell("touch paxoskv/b paxoskv/c")
     assert clone.release() == (1, [])
@@ -107,7 +208,7 @@ def test_a_step_is_repeated_after_a_change_of_the_product(clone):
 
 
 def test_a_pass_does_not_count_if_the_product_has_changed_during_the_step(clone):
-    release.STEPS["verify"] = "echo changed >paxoskv/a"
+    release.STEPS["verify"] = busy("echo changed >paxoskv/a")
     assert clone.release("--only", "verify") == (1, [])
 
 
@@ -129,14 +230,16 @@ def test_an_accepted_pass_counts_until_the_next_change(clone):
     ("change", "repeated"),
     [
         ("touch docs/speed.md", ["tests"]),
+        ("touch docs/proof.md", []),
+        ("mkdir -p paxoskv/verification/simulator && touch paxoskv/verification/simulator/a.py", ["tests", "mutants"]),
         ("touch tests/test_new.py", ["tests", "mutants"]),
         ("echo '__version__ = 2' >paxoskv/version.py", ["tests"]),
         ("echo 'import os' >>paxoskv/version.py", ["verify", "tests", "mutants"]),
     ],
 )
-def test_a_page_a_test_and_the_version_number_repeat_only_the_steps_that_read_them(clone, change, repeated):
+def test_a_change_repeats_only_the_steps_that_read_the_changed_file(clone, change, repeated):
     release.STEPS.clear()
-    release.STEPS.update({step: f"echo {step} >>ran" for step in ("verify", "tests", "mutants")})
+    release.STEPS.update({step: busy(f"echo {step} >>ran") for step in ("verify", "tests", "mutants")})
     clone.commit("mkdir docs tests && echo '__version__ = 1' >paxoskv/version.py")
     clone.release()
     clone.commit(change)
@@ -144,8 +247,8 @@ def test_a_page_a_test_and_the_version_number_repeat_only_the_steps_that_read_th
 
 
 @pytest.mark.parametrize("step", ["long", "previous"])
-def test_the_steps_that_build_or_print_the_manual_read_all_its_pages(step):
-    assert [page for page in PAGES if not inputs.is_read(page, step)] == []
+def test_the_steps_that_build_or_print_the_manual_read_all_its_pages_but_the_results(step):
+    assert [page for page in PAGES if not inputs.is_read(page, step)] == ["docs/proof.md"]
 
 
 def test_the_readers_of_files_are_steps():
@@ -187,9 +290,35 @@ def test_a_changed_file_of_deploy_fails_the_release_until_its_trial_has_passed(c
     assert stamps.open_trials("previous") == ["compose"]
 
 
+@pytest.mark.parametrize(
+    ("change", "opened"),
+    [
+        ("echo 'a = 1' >storage/journal.py", ["power"]),
+        ("git mv storage/journal.py storage/log.py", ["power"]),
+        ("touch backup/new.py", ["power"]),
+        ("echo 'a = 1' >internal/flushing.py", ["power"]),
+        ("touch internal/other.py storage/journal.pyc", []),
+    ],
+)
+def test_a_change_of_how_files_are_written_opens_the_trial_of_power_cuts(clone, change, opened):
+    stamps.TRIED["power"] = ("compose.yaml",)
+    clone.commit("cd paxoskv && mkdir storage backup internal && touch storage/journal.py internal/flushing.py")
+    clone.shell("git branch --force previous")
+    assert stamps.open_trials("previous") == []
+    clone.commit(f"cd paxoskv && {change}")
+    assert stamps.open_trials("previous") == opened
+    with stamps.stamping("power"):
+        pass
+    assert stamps.open_trials("previous") == []
+
+
+def test_the_sources_that_open_a_trial_exist():
+    assert [path for paths in stamps.TRIED_SOURCES.values() for path in paths if not (ROOT / path).exists()] == []
+
+
 def test_every_file_that_a_tool_runs_has_a_trial():
     tried = {name for names in stamps.TRIED.values() for name in names}
-    untried = {file.name for file in stamps.DEPLOY.iterdir() if file.is_file()} - tried
+    untried = {file.name for file in DEPLOY.iterdir() if file.is_file()} - tried
     # tests/web/test_proxies.py runs the files of the two proxies.
     assert untried == {"dashboard.json", "haproxy.cfg", "nginx.conf", "node.example.toml", "try-network.sh"}
     assert stamps.TRIED.keys() == deploy.STEPS.keys() - {"download"}

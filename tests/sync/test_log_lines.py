@@ -11,8 +11,6 @@ import pytest
 
 from paxoskv import LeaseLost, sync
 
-pytestmark = pytest.mark.core
-
 
 class StoringHandler(logging.Handler):
     def __init__(self, kv):
@@ -33,6 +31,7 @@ def handler(kv):
     logger.removeHandler(handler)
 
 
+@pytest.mark.core
 def test_the_callers_thread_writes_the_debug_lines(kv, handler, caplog):
     caplog.set_level(logging.DEBUG, "paxoskv")
     with sync.Lock(kv, "name"):
@@ -48,6 +47,7 @@ def test_the_callers_thread_writes_the_debug_lines(kv, handler, caplog):
     assert {thread for _, thread in handler.lines} == {threading.current_thread()}
 
 
+@pytest.mark.core
 def test_a_handler_can_store_the_warnings(kv, handler):
     lock = sync.Lock(kv, "name", timeout_s=0)
     with suppress(LeaseLost), sync.Lock(kv, "name") as first:
@@ -78,6 +78,7 @@ assert all(lock.lost.wait(60) for lock in locks)
 """
 
 
+@pytest.mark.core
 def test_a_program_that_exits_at_a_loss_still_logs_it_and_the_exit_is_no_loss(node):
     lines = run(node, MANY_LOSSES).stderr.splitlines()
     assert sorted(line.split("'")[1] for line in lines) == sorted(f"locks/{number}" for number in range(100))
@@ -99,6 +100,7 @@ with paxoskv.sync.Lock(kv, "name", ttl_s=600):
 """
 
 
+@pytest.mark.core
 def test_a_forked_child_is_not_told_that_it_holds_the_lock_of_its_parent(node):
     ran = run(node, FORK)
     assert (ran.stdout, ran.stderr) == ("waited\n", "")
@@ -150,12 +152,14 @@ lock.lost.wait()
 """
 
 
+@pytest.mark.core
 def test_the_loop_does_not_wait_for_a_handler_that_is_storing_a_warning(node, kv):
     assert run(node, STORING + BESIDE_A_JOB).stderr == ""
     assert b"the lock 'name' was lost" in kv.get("log").value
     assert b"the job 'name' is told to stop" in kv.get("log").value
 
 
+@pytest.mark.core
 def test_a_handler_can_store_a_warning_during_the_exit(node, kv):
     assert run(node, STORING + AT_THE_EXIT).stderr == ""
     assert b"the lock 'name' was lost" in kv.get("log").value
@@ -195,6 +199,7 @@ class LockingHandler(logging.Handler):
             self.lines.append("flushed")
 
 
+@pytest.mark.core
 def test_the_lock_of_a_handler_gets_no_debug_lines(kv, caplog):
     caplog.set_level(logging.DEBUG)
     handler = LockingHandler(kv)
