@@ -53,9 +53,9 @@ async def keep_alive(context: Context, _: object) -> None:
     """Answer LeaseKeepAlive. Requests that wait together are renewed by one command."""
     call, unread = context.call, 0
     while (first := await call.receive()) is not None:
-        ids = [decode(m.LeaseId, first, 16).ID]
+        ids = [_renewed_id(context, first)]
         while len(ids) < _RENEWALS_MAX and (raw := call.take()) is not None:
-            ids.append(decode(m.LeaseId, raw, 16).ID)
+            ids.append(_renewed_id(context, raw))
         header, ttls_ms = await _renew(context, [number for number in map(_number, ids) if number])
         context.node.counts.count(protocol.WRITE, protocol.OK)
         for lease_id in ids:
@@ -66,6 +66,12 @@ async def keep_alive(context: Context, _: object) -> None:
         if unread > _UNREAD_MAX:
             await context.writable()
     call.end()
+
+
+def _renewed_id(context: Context, raw: bytes) -> int:
+    request = decode(m.LeaseId, raw, 16)
+    context.backend.count_request(context, request, len(raw))
+    return request.ID
 
 
 async def _renew(context: Context, leases: list[int]) -> tuple[bytes, dict[int, int]]:

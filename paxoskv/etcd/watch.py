@@ -85,6 +85,7 @@ async def watch(context: Context, _: object) -> None:
     with _Stream(context) as stream:
         while (raw := await context.call.receive()) is not None:
             request = decode(WatchRequest, raw, _REQUEST_FIELDS_MAX)
+            context.backend.count_request(context, request, len(raw))
             await context.fresh(is_serializable=True)
             if was_admitted and context.lacks_login:  # the token of a stream never changes, so it needs a new one
                 context.node.denial(context.caller, action="watch")

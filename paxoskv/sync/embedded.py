@@ -32,6 +32,7 @@ def serve(
     user: str | None = None,
     password: str | None = None,
     tracer_provider: TracerProvider | None = None,
+    client_name: str | None = None,
     **settings: object,
 ) -> EmbeddedClient:
     """Return a blocking client with a node of its own in `directory`. Call `open` when a worker starts.
@@ -39,8 +40,8 @@ def serve(
     me: this replica's peer address, "host:port". members: those of all replicas. secret: gives them TLS.
     initial_cluster_state: with "existing", empty directories never found a cluster. require_node: with False, the
     client uses other replicas while its node cannot start. finish_upgrade: finish one when all members are upgraded.
-    `timeout_s`, `max_in_flight`, `ssl`, `user`, `password` and `tracer_provider` are as in `connect`. settings: those
-    of the node. See `paxoskv.serve` for details and errors.
+    `timeout_s`, `max_in_flight`, `ssl`, `user`, `password`, `tracer_provider` and `client_name` are as in `connect`.
+    settings: those of the node. See `paxoskv.serve` for details and errors.
     """
     from paxoskv.embedded import client as aio  # programs that only connect do not load the node's settings
 
@@ -59,6 +60,7 @@ def serve(
             user=user,
             password=password,
             tracer_provider=None,  # the spans are made on the caller's thread
+            client_name=client_name,
             **settings,
         )
     )

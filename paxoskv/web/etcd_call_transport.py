@@ -85,6 +85,7 @@ class HttpCall:
         self.read_more: Callable[[], Awaitable[bytes | None]] | None = None
         self.is_open = True
         self.on_cancel: Callable[[], object] | None = None
+        self.on_sent: Callable[[int], None] | None = None
         self._responses: asyncio.Queue[bytes | Parts | _Failure | None] = asyncio.Queue()
         self._queued_bytes = self._taken_bytes = self._counted_bytes = 0
         self._sending: list[Parts] = []
@@ -112,6 +113,8 @@ class HttpCall:
             self._taken_parts = response
         else:
             self._taken_bytes = len(response or b"")
+        if self.on_sent is not None and response is not None:
+            self.on_sent(len(response))
         return response
 
     def stall_timer(self) -> StallTimer:

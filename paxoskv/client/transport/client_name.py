@@ -12,7 +12,10 @@ VARIABLE = "PAXOSKV_CLIENT_NAME"
 
 
 def to_client_name(given: str | None) -> str:
-    """Check the argument of `connect`, or else the variable. Return "" without either. Raises: BadRequest, TypeError."""
+    """Check the argument of `connect`, or else the variable. Without either, return "".
+
+    Raises: BadRequest, TypeError.
+    """
     source, name = (VARIABLE, os.environ.get(VARIABLE, "")) if given is None else ("client_name", given)
     if not isinstance(name, str):
         raise TypeError(f"client_name must be a string, not {type(name).__name__}")

@@ -11,6 +11,7 @@ from paxoskv.node.runtime.clock_and_file_limits import (
     OPEN_MAX,
     RESERVED,
     SPARE,
+    WAITING_MAX,
     has_files_left,
     room_for,
 )
@@ -32,9 +33,9 @@ def test_a_limit_that_suffices_is_left_alone(limits: list[int]) -> None:
     assert limits == [1024, 4096]
 
 
-def test_a_limit_that_does_not_is_raised_as_far_as_needed(limits: list[int]) -> None:
-    assert room_for(2000) == 2000
-    assert limits == [2000 + RESERVED, 4096]
+def test_a_limit_that_does_not_is_raised_for_both_ports_and_those_who_wait(limits: list[int]) -> None:
+    assert room_for(1200) == 1200
+    assert limits == [2400 + RESERVED + WAITING_MAX, 4096]
 
 
 def test_the_hard_file_limit_reduces_the_number_of_clients(limits: list[int], caplog: pytest.LogCaptureFixture) -> None:
@@ -47,7 +48,7 @@ def test_the_hard_file_limit_reduces_the_number_of_clients(limits: list[int], ca
 def test_without_a_hard_limit_everybody_fits(limits: list[int], soft: int) -> None:
     limits[:] = [soft, INFINITE]
     assert room_for(100_000) == 100_000
-    assert limits[0] in (INFINITE, 100_000 + RESERVED)
+    assert limits[0] in (INFINITE, 200_000 + RESERVED + WAITING_MAX)
 
 
 def test_a_limit_that_macos_refuses_is_lowered(limits: list[int], monkeypatch: pytest.MonkeyPatch) -> None:
