@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tomllib
 from contextlib import suppress
+from pathlib import Path
 from threading import Barrier
 
 import pytest
@@ -179,6 +180,26 @@ def test_a_step_is_a_shell_command_with_a_place_for_its_size(name):
     assert ("SIZE" in steps.STEPS[name].command) == bool(steps.STEPS[name].sample)
     for run in (name, steps.full_run_of(name)):
         subprocess.run(["sh", "-n", "-c", steps.command_of(run)], check=True)
+
+
+@pytest.mark.parametrize(("ending", "has_passed"), [("true", True), ("false", False)])
+def test_the_readme_is_followed_in_a_fresh_clone_whose_path_has_a_space_and_a_quote(clone, ending, has_passed):
+    files = {
+        "scripts/release/readme.sh": read("scripts/release/readme.sh"),
+        ".ci/try-readme": f"#!/bin/sh\npwd; {ending}\n",
+        "Makefile": "test:\n\t@echo tested $(ARGS)\n",
+    }
+    for name, text in files.items():
+        (clone.root / name).parent.mkdir(parents=True, exist_ok=True)
+        (clone.root / name).write_text(text)
+        (clone.root / name).chmod(0o755)
+    clone.commit(f"git add --force {' '.join(files)}")
+    command = [clone.root / "scripts/release/readme.sh", "--no-print-directory", "ARGS=-m 'a b'"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    folder, *rest = done.stdout.splitlines()
+    assert {" ", "'"} <= set(folder)
+    assert not Path(folder).exists()
+    assert (done.returncode == 0, rest) == (has_passed, ["tested -m a b"] * has_passed)
 
 
 def test_the_scripts_that_a_change_of_the_simulator_leaves_valid_do_not_import_it():
