@@ -143,6 +143,8 @@ class BorrowedLoop(loop_thread.LoopThread):
         self._submitting = threading.RLock()
         self._is_stopped = False
         self._exit = None
+        self._calls = {}
+        self._keepers = set()
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         assert threading.current_thread() is not threading.main_thread(), (

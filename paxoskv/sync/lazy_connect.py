@@ -104,11 +104,15 @@ class OpensOnUse(ABC):
     def _is_ours(self) -> bool:
         """Whether it is connected, in this process."""
         link = self._link
-        return link is not None and not (self._is_closed or link.is_closed or link.thread.is_inherited)
+        if link is None or self._is_closed or link.is_closed:
+            return False
+        return not (link.thread.is_inherited or link.thread.has_died)
 
     def _ensure_link(self, *, may_wait: bool) -> None:
         if self._is_ours():
             return
+        if self._link is not None and not self._link.is_closed:
+            self._link.thread.refuse_if_dead()  # Nothing can close the connection that belongs to that loop.
         if self._is_closed or (self._link is not None and self._link.is_closed):
             self._outlasts_blocks = False
             self._blocks = 0
