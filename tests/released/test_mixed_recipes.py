@@ -1,18 +1,13 @@
 """During a deploy, clients of 0.14.0 and of this version share a barrier, a partitioner and a list of services."""
 
-import ast
-import os
 import pickle
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from paxoskv import sync, testing
 from paxoskv.errors import BrokenBarrier
-from scripts.upgrade import COMMITS
-from tests.released.history import earlier_release
+from tests.released.old_program import old_program
 from tests.support import wait_for
 
 pytestmark = pytest.mark.cluster
@@ -22,33 +17,6 @@ VERSION = "0.14.0"
 
 PATIENCE_S = 60.0
 PARTS = list("abcdef")
-
-INTERPRETER = """
-import contextlib, pickle, sys
-import paxoskv
-from paxoskv import sync
-
-with sync.connect(sys.argv[1], timeout_s=60) as kv, contextlib.ExitStack() as stack:
-    for line in sys.stdin:
-        print(repr(eval(line)), flush=True)
-"""
-
-
-class OldProgram:
-    """Evaluates expressions with the old client. Each must have a literal as its value."""
-
-    def __init__(self, process):
-        self._process = process
-
-    def begin(self, expression):
-        print(expression, file=self._process.stdin, flush=True)
-
-    def result(self):
-        return ast.literal_eval(self._process.stdout.readline())
-
-    def __call__(self, expression):
-        self.begin(expression)
-        return self.result()
 
 
 @pytest.fixture(scope="module")
@@ -65,18 +33,8 @@ def kv(node):
 
 @pytest.fixture(scope="module")
 def old(node, tmp_path_factory):
-    earlier_release(COMMITS[VERSION], package := tmp_path_factory.mktemp("released") / "package")
-    command = sys.executable, "-P", "-c", INTERPRETER, node.endpoints
-    environment = os.environ | {"PYTHONPATH": str(package)}
-    with subprocess.Popen(
-        command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
-    ) as process:
-        try:
-            program = OldProgram(process)
-            assert program("paxoskv.__version__").startswith(VERSION)
-            yield program
-        finally:
-            process.kill()
+    with old_program(VERSION, node.endpoints, tmp_path_factory.mktemp("released")) as program:
+        yield program
 
 
 def test_old_and_new_parties_meet_and_a_failure_of_a_new_one_is_reported(kv, old):
