@@ -38,8 +38,9 @@ OUTAGE_S = 1.5 * DEFAULT_TTL_S
 _BROKEN_ROUND = ("BrokenBarrier", "TimeoutError")
 AFTER_RAISE = (BadWork.__name__, "BrokenBarrier")
 AFTER_HANG = (*_BROKEN_ROUND, "GuardFailed", "LeaseLost", "max_hold_s")
-AFTER_KILL = (*_BROKEN_ROUND, VANISHED, RanAgain.__name__)
-AFTER_OUTAGE = (*AFTER_KILL, "that was not recorded")
+AFTER_FAILOVER = ("TimeoutError", VANISHED, RanAgain.__name__)
+AFTER_KILL = (*AFTER_FAILOVER, "BrokenBarrier")
+AFTER_OUTAGE = (*AFTER_KILL, "that was not recorded")  # An outage outlasts the timeout of the workers' barrier.
 AFTER_PAUSE = (*AFTER_OUTAGE, Unlisted.__name__)
 AFTER_REFUSAL = (*AFTER_PAUSE, "PermissionDenied", "the last good settings stay in use")
 """The exceptions and logged errors that a trouble may cause, as in `Outage.expected`."""
@@ -60,7 +61,7 @@ class TroubledRun(RecipeRun):
 
     def _work(self) -> None:
         self._enforce_roles()
-        with self._observers():
+        with self._observers(), self._lasting_round():
             self._start_workers()
             self._round(self._names, 1)
             troubles = list(self._troubles())
@@ -78,7 +79,7 @@ class TroubledRun(RecipeRun):
 
     def _troubles(self) -> Iterator[tuple[str, Callable[[], None]]]:
         """Yield each trouble with its heading in the summary. A trouble adds one outage."""
-        yield "Killed leaders", partial(self._kill_leader, AFTER_KILL)
+        yield "Killed leaders", partial(self._kill_leader, AFTER_FAILOVER)
         yield "Killed clusters", self._kill_cluster
         yield "Paused clusters", self._pause_cluster
         for for_s in REFUSALS_S:
@@ -109,6 +110,15 @@ class TroubledRun(RecipeRun):
             wait_for("the end of the observers", lambda: process.poll() is not None)
             if process.returncode:
                 raise click.ClickException("an observer has failed; its traceback is above")
+
+    @contextmanager
+    def _lasting_round(self) -> Iterator[None]:
+        """Stay in a barrier's block through all troubles. None befalls this party, so none may break its round."""
+        try:
+            with self._admin() as kv, paxoskv.sync.Barrier(kv, "lasting", 1, all_must_finish=True):
+                yield
+        except paxoskv.BrokenBarrier as error:
+            raise click.ClickException(f"a trouble has broken a round whose party was alive: {error}") from None
 
     @contextmanager
     def _outage(self, expected: tuple[str, ...], *, stops_calls: bool = True) -> Iterator[None]:

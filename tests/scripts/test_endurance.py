@@ -21,7 +21,7 @@ from scripts.endurance.__main__ import main
 from scripts.endurance.bad_work import BAD_WORK, HOLDERS, finished_items
 from scripts.endurance.events import MESSAGE, Counted, Done, Due, Held, Met, Owed, Raised, Rested, Served
 from scripts.endurance.judge import STALL_S, Ledger, Outage
-from scripts.endurance.troubled_run import AFTER_KILL, AFTER_REFUSAL
+from scripts.endurance.troubled_run import AFTER_FAILOVER, AFTER_KILL, AFTER_REFUSAL
 from scripts.endurance.worker import WORKERS, BadWork, LoggedErrors, Worker, is_unplanned, raised
 from scripts.endurance.workloads import QUICK, WORKLOADS
 from scripts.measure.growth_units import RECIPES
@@ -87,6 +87,12 @@ def test_the_judge_accepts_what_the_manual_allows(events):
 )
 def test_a_trouble_excuses_only_the_errors_that_it_causes(error, excusing):
     assert [outage for outage in (*OUTAGES, KILL, REFUSAL) if not faults_of([error], [outage])] == excusing
+
+
+def test_a_killed_worker_excuses_a_broken_round_but_a_killed_leader_does_not():
+    broken = Raised("w", 9, 11, "BrokenBarrier", "")
+    assert not faults_of([broken], [KILL])
+    assert faults_of([broken], [Outage(10, 12, AFTER_FAILOVER)])
 
 
 def test_a_stall_names_the_exceptions_that_came_instead_of_units():
