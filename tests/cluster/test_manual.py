@@ -190,6 +190,13 @@ def test_the_examples_of_lead_hand_over_at_sigterm(page: str) -> None:
         assert paxoskv.sync.Election(kv, "scheduler").leader() is None
 
 
+def test_the_example_of_an_election_logs_no_warning() -> None:
+    (example,) = (block.text for block in blocks("docs/recipes.md") if ".lead(" in block.text)
+    with testing.node() as node:
+        command = [sys.executable, "-c", example.replace("connect()", f"connect({node.endpoints!r}, timeout_s=60)")]
+        assert subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stderr == ""
+
+
 def test_the_store_overrides_the_environment_of_pydantic_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     class Config(pytest.importorskip("pydantic_settings").BaseSettings, env_prefix="shop_"):
         stored: int = 1
