@@ -5,10 +5,14 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import sys
 from itertools import groupby
 from typing import LiteralString
 
 Word = str | bytes | int | float | os.PathLike[str]
+
+_CODEC = sys.getfilesystemencoding(), "surrogateescape"
+"""That of `os.fsdecode` on Unix. On Windows, that function refuses a key that is not UTF-8."""
 
 
 def command_line(start: LiteralString | tuple[str, ...], /, *operands: Word, **options: Word | None) -> str:
@@ -33,7 +37,7 @@ def _text(word: Word) -> str:
     if isinstance(word, os.PathLike):
         path = os.fspath(word)
         return os.path.join(os.curdir, path) if path.startswith("-") else path
-    return os.fsdecode(word) if isinstance(word, bytes) else str(word)
+    return word.decode(*_CODEC) if isinstance(word, bytes) else str(word)
 
 
 def _quoted(word: str) -> str:
@@ -56,7 +60,7 @@ def _printable(text: str) -> str:
 
 def _octal(text: str) -> str:
     try:
-        data = os.fsencode(text)
+        data = text.encode(*_CODEC)
     except UnicodeEncodeError:  # No argument can hold this text, but the message must still be built.
         data = text.encode(errors="surrogatepass")
     return "$'" + "".join(f"\\{byte:03o}" for byte in data) + "'"
