@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from click.shell_completion import ShellComplete
@@ -15,10 +16,10 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from paxoskv.cli.app import root
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.common.signals import output_restored
+from paxoskv.internal.file_modes import PRIVATE
+from paxoskv.internal.systems import create_private
 
 PROMPT = "paxoskv> "
-_HISTORY_MODE = 0o600
-"""Values may be secrets."""
 
 
 class VerbCompleter(Completer):
@@ -67,7 +68,9 @@ def _history() -> History:
     try:
         path = history_path()
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.touch(mode=_HISTORY_MODE)
+        with suppress(FileExistsError):
+            os.close(create_private(path))  # Values may be secrets.
+        path.touch(mode=PRIVATE)  # This fails if the file cannot be written.
         return FileHistory(path)
     except OSError as error:
         print_message(f"cannot save the history: {error}")

@@ -12,7 +12,7 @@ from typing import Any
 import click
 
 from paxoskv.cli.common.async_runner import connected, perform, run_loop
-from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
+from paxoskv.cli.common.failures import DONE, NOT_MET, Failure, refuse_on_windows
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import blob_field, format_value, optional_document, print_document, print_message
 from paxoskv.cli.data import lock_job_exclusion
@@ -143,6 +143,7 @@ def lock_command(
         return perform(client, lambda kv: show(kv, name, client.as_json))
     if not words:
         raise click.UsageError("Missing argument 'CMD...'.")
+    refuse_on_windows("`paxoskv lock` with a command")
 
     async def work(kv: Client) -> int:
         holding = _lock(kv, name, schedule, time_limit_s, ttl_s=ttl_s, value=lock_job_exclusion.owner(name))
@@ -218,6 +219,8 @@ def elect_command(
         return perform(client, lambda kv: show(kv, name, client.as_json, "election"))
     if listen:
         return run_loop(connected(client, lambda kv: _listen(kv, name, client.as_json)))
+    if command:
+        refuse_on_windows("`paxoskv elect` with a command")
     return run_loop(
         connected(client, lambda kv: _campaign(kv, client, name, os.fsencode(value or ""), command, **waiting)),
         shares_streams=True,

@@ -96,8 +96,8 @@ async def test_one_sigint_ends_a_command_whose_error_waits_for_its_reader(spawn:
 async def test_an_export_that_sigint_has_cut_cannot_be_imported(shell: Shell, spawn: Spawn) -> None:
     shell.seed({b"k%d" % number: b"v" * 1000 for number in range(200)})
     reader, writer = os.pipe()
-    with open(reader, "rb") as output:
-        with open(writer, "wb"):
+    with os.fdopen(reader, "rb") as output:
+        with os.fdopen(writer, "wb"):
             process = await spawn("export", stdout=writer)
             await until_full(writer)
         process.send_signal(signal.SIGINT)
@@ -109,7 +109,12 @@ async def test_an_export_that_sigint_has_cut_cannot_be_imported(shell: Shell, sp
 async def test_the_shell_prints_into_its_pipe_again_after_ctrl_c(shell: Shell, tmp_path: Path) -> None:
     shell.seed({b"large": LARGE.encode(), b"small": b"still printing"})
     (reader, writer), (keyboard, terminal) = os.pipe(), os.openpty()
-    with open(reader, "rb") as output, open(writer, "wb") as ours, open(keyboard, "wb", 0) as keys, open(terminal):
+    with (
+        os.fdopen(reader, "rb") as output,
+        os.fdopen(writer, "wb") as ours,
+        os.fdopen(keyboard, "wb", 0) as keys,
+        os.fdopen(terminal),
+    ):
         process = await asyncio.create_subprocess_exec(
             *(sys.executable, "-m", "paxoskv", "shell", "--endpoints", shell.endpoints, "--timeout", "60"),
             stdin=terminal,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import re
 import signal
@@ -13,7 +12,7 @@ from typing import NamedTuple
 
 import click
 
-from paxoskv.cli.common.async_runner import call_on_signal, perform
+from paxoskv.cli.common.async_runner import call_on_signal, perform, raise_on_interrupt
 from paxoskv.cli.common.failures import DONE, Failure, UsageFailure
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.output import count_text, print_document
@@ -81,10 +80,9 @@ def _state(mirror: Mirror) -> str:
 
 def _on_following(mirror: Mirror, progress: ProgressLine) -> None:
     """Until the copy is complete, a signal aborts the import. From now on it lets the import catch up and end."""
-    loop = asyncio.get_running_loop()
 
     def stop() -> None:
-        loop.remove_signal_handler(signal.SIGINT)
+        raise_on_interrupt()
         progress.print("catching up; Ctrl-C aborts")
         mirror.stop()
 
