@@ -10,7 +10,7 @@ ADVISED = {
     "keys": "ls --by-size",
     "leases": "lease list --users",
     "users": "role list",
-    "sessions": "closes sessions",
+    "sessions": "clients list",
     "history": "compact REVISION",
 }
 
@@ -40,6 +40,22 @@ async def test_without_the_parts_the_keys_are_suspected(shell, parts):
     report(shell, FULL | {"quota_parts": parts}, {}, {})
     [problem] = (await shell("doctor", "-o", "json")).document["problems"]
     assert (ADVISED["keys"] in problem["remedy"], "The store holds" in problem["remedy"]) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("name", "node", "command"),
+    [
+        ("watches_max", 1, "clients list"),
+        ("watches_per_connection_max", 1, "clients list"),
+        ("connections_max", 1, "clients list"),
+        ("leases_max", 0, "lease list --users"),
+    ],
+)
+async def test_the_search_for_a_leak_is_advised_before_a_higher_limit(shell, name, node, command):
+    report(shell, {"limits": [{"name": name, "used": 8, "limit": 10, "node": node}]}, {}, {})
+    [problem] = (await shell("doctor", "-o", "json")).document["problems"]
+    first, rest = problem["remedy"].split(". ", 1)
+    assert (f"`paxoskv {command}`" in first, name in rest) == (True, True)
 
 
 async def test_changes_of_the_leader_and_stalls_are_notes_that_leave_the_exit_code_alone(shell):
