@@ -57,6 +57,21 @@ def test_another_build_takes_turns_and_each_put_crosses_both_links(play):
         assert figure(bad_links.SENT, side) > 256
 
 
+@pytest.mark.long
+@pytest.mark.root
+def test_the_values_of_a_scene_have_their_size(play):
+    assert play("10 Mbit/s at 150 ms with a short queue", 2)(bad_links.SENT) > 4000
+
+
+@pytest.mark.long
+@pytest.mark.root
+def test_uploads_and_puts_go_through_a_follower(play):
+    """An upload needs 0.4 s on its way to the leader, and as long again on its way to a quorum."""
+    figure = play("uploads through a follower", 2)
+    assert figure(bad_links.UPLOAD) >= 750
+    assert figure(bad_links.MEDIAN) >= 60
+
+
 def test_bad_links_are_refused_at_once_if_there_can_be_no_hosts(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", "")
     with pytest.raises(Missing, match="they need Linux, root"):
