@@ -388,7 +388,7 @@ def test_the_readme_quotes_the_single_writer_whatever_it_shows(stored, times, te
 def test_the_readme_names_the_release_of_its_figures(stored):
     for table in stored.tables.values():
         table.version = "9.8.7"
-    assert "[benchmark](docs/speed.md) of 9.8.7 with" in readme_of(stored)
+    assert "These figures are from paxoskv 9.8.7." in readme_of(stored)
 
 
 @pytest.mark.parametrize("processor", ["Usual", "Other"])

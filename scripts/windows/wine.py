@@ -1,0 +1,65 @@
+"""Sets up a Windows CPython that runs under Wine, with this checkout and its dependencies."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+import sys
+import tomllib
+from pathlib import Path
+
+from packaging.requirements import Requirement
+
+from scripts.etcd.tools import Missing, output, program
+
+ROOT = Path(__file__).parents[2]
+PYTHON_VARIABLE = "PAXOSKV_WINDOWS_PYTHON"
+"""It names the program that starts the Windows Python."""
+VERSION = "3.12"
+
+_WINDOWS = {"sys_platform": "win32", "platform_system": "Windows", "os_name": "nt", "python_version": VERSION}
+
+
+def set_up(folder: Path) -> Path:
+    """Return a program that starts the Python. Later calls only install the packages. Raises: ClickException."""
+    wine, home, launcher = program("wine", "wine wine64"), folder / "python", folder / "start-python"
+    if not launcher.exists():
+        if shutil.which("micromamba") is None:
+            raise Missing("micromamba is not in the PATH: install it, because it fetches the Windows Python")
+        shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir(parents=True)
+        source = "--channel", "conda-forge", "--platform", "win-64", f"python={VERSION}"
+        output("micromamba", "create", "--quiet", "--yes", "--prefix", home, *source, CONDA_OVERRIDE_WIN="10")
+        output(wine, "winecfg", "-v", "win10", **_variables(folder))
+    _install(home / "Lib" / "site-packages")
+    start = ["env", *(f"{name}={value}" for name, value in _variables(folder).items()), wine, str(home / "python.exe")]
+    launcher.write_text(f'#!/bin/sh\nexec {shlex.join(start)} "$@"\n', encoding="utf-8")
+    launcher.chmod(0o755)
+    return launcher
+
+
+def requirements() -> list[str]:
+    """Return what the tour needs on Windows. pip would evaluate the markers for this system, even with --platform."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
+    wanted = map(Requirement, [*project["dependencies"], *project["optional-dependencies"]["testing"]])
+    chosen = [f"{one.name}{one.specifier}" for one in wanted if one.marker is None or one.marker.evaluate(_WINDOWS)]
+    return [*chosen, "colorama"]  # click and pytest need it, under such a marker.
+
+
+def _install(packages: Path) -> None:
+    shutil.rmtree(packages, ignore_errors=True)
+    pip = sys.executable, "-m", "pip", "install", "--no-compile", f"--target={packages}"
+    wheels = "--platform=win_amd64", f"--python-version={VERSION}", "--only-binary=:all:"
+    output(*pip, *wheels, f"--constraint={ROOT / '.ci' / 'constraints.txt'}", *requirements())
+    output(*pip, "--no-deps", ROOT)
+
+
+def _variables(folder: Path) -> dict[str, str]:
+    """Return the environment of Wine, whose drive Z: is the root of this system."""
+    libraries = (folder / "python", folder / "python" / "Library" / "bin")
+    return {
+        "WINEPREFIX": str(folder / "prefix"),
+        "WINEPATH": ";".join("Z:" + str(path).replace("/", "\\") for path in libraries),
+        "WINEDEBUG": "-all",
+        "WINEDLLOVERRIDES": "mscoree,mshtml=",  # Wine would offer to download .NET and a browser.
+    }

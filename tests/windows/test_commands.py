@@ -1,0 +1,114 @@
+"""The commands on Windows, against three nodes on this system."""
+
+import json
+import signal
+import stat
+
+import pytest
+
+from paxoskv.backup.reader import open_backup
+from paxoskv.cli.app import COMMANDS
+from tests.windows.laptop import PATIENCE_S, only_windows, output_of
+
+pytestmark = pytest.mark.cluster
+
+BINARY = bytes(range(256)) + b"\r\n\x1a\n"
+"""In text, Windows changes line ends, and takes Ctrl-Z for the end."""
+KEY = "größe/日本"
+
+
+@pytest.fixture
+def command(laptop):
+    return lambda *arguments, **options: laptop.command("--timeout=60", *arguments, **options)
+
+
+@pytest.mark.parametrize("cluster", ["plain", "secured"], indirect=True)
+def test_pipes_carry_binary_values_and_text_in_utf8_with_line_feeds(command, kv):
+    command("put", "binary", "-", given=BINARY)
+    assert kv.get("binary").value == command("get", "binary", "--raw") == BINARY
+    command("put", KEY, "weiß")
+    assert command("get", KEY) == "weiß\n".encode()
+
+
+def test_the_shell_reads_a_script_with_the_line_ends_of_windows(command):
+    assert command("shell", given=f"put {KEY} süß\r\nget {KEY}\r\n".encode()).endswith("\nsüß\n".encode())
+
+
+def test_an_export_can_be_imported(command, laptop, kv):
+    kv.put("moved/binary", BINARY)
+    exported = command("export", "moved/")
+    assert b"\r" not in exported
+    kv.delete("moved/binary")
+    command("import", "-", given=exported)
+    assert kv.get("moved/binary").value == BINARY
+
+
+@pytest.mark.parametrize(("mode", "is_private"), [(0o600, True), (0o644, False)])
+def test_a_replaced_file_keeps_its_readers(command, laptop, kv, mode, is_private):
+    kv.put("exported", "")
+    file = laptop.directory / "keys.jsonl"
+    file.touch()
+    file.chmod(mode)
+    command("export", "--file", file.name)
+    assert b"exported" in file.read_bytes()
+    assert bool(file.stat().st_mode & stat.S_IROTH) != is_private
+
+
+def test_backups_go_to_a_pipe_and_to_a_folder(command, laptop, kv):
+    kv.put("saved", BINARY)
+    (laptop.directory / "piped.db").write_bytes(command("backup", "-"))
+    assert open_backup(laptop.directory / "piped.db").facts.keys == kv.count("").key_count
+    (folder := laptop.directory / "daily").mkdir()
+    command("backup", "--keep-days=1", folder.name)
+    (file,) = folder.iterdir()
+    assert open_backup(file).facts.keys
+    assert not file.stat().st_mode & stat.S_IRWXO
+
+
+@pytest.mark.parametrize("cluster", ["secured"], indirect=True)
+def test_a_login_saves_a_private_token_for_later_commands(command, laptop):
+    command("login")
+    del laptop.variables["PAXOSKV_USER"], laptop.variables["PAXOSKV_PASSWORD"]
+    command("put", "key", "value")
+    assert not (laptop.directory / "paxoskv" / "logins.json").stat().st_mode & stat.S_IRWXO
+
+
+@pytest.mark.parametrize(
+    ("line", "word"),
+    [("status", "leader"), ("top --limit=1", "leader"), ("member list", "voter"), ("limit list", "quota")],
+)
+def test_a_command_describes_the_cluster(command, line, word):
+    assert word in command(*line.split()).decode()
+
+
+def test_a_watch_survives_the_leader_and_ends_at_ctrl_c(laptop, cluster, kv):
+    first = kv.put("watched", "before").revision
+    leader = cluster.leader()
+    arguments = "watch", "watched", f"--revision={first}", "--timeout=60", "-o", "json"
+    with laptop.python("-m", "paxoskv", *arguments) as process:
+        assert json.loads(process.stdout.readline())["value"] == "before"
+        cluster.stop(leader)
+        kv.put("watched", "after")
+        cluster.start(leader)
+        assert json.loads(process.stdout.readline())["value"] == "after"
+        process.send_signal(signal.SIGINT)
+        assert output_of(process, may_warn=True) == b""
+
+
+def test_the_help_lists_every_command(command):
+    listed = {
+        line.split()[0] for line in command("--help").decode().splitlines() if line.startswith("  ") and line.strip()
+    }
+    assert listed >= set(COMMANDS)
+
+
+@only_windows
+@pytest.mark.parametrize(
+    "line",
+    ["cluster up", "node", "bench", "inspect x", "doctor --dir x", "watch k --exec x", "lock l -- x", "elect e v -- x"],
+)
+def test_a_command_that_needs_unix_names_the_remedy_in_one_line(laptop, line):
+    with laptop.python("-m", "paxoskv", *line.split()) as process:
+        out, errors = process.communicate(timeout=PATIENCE_S)
+    assert (process.returncode, out, errors.count(b"\n")) == (2, b"", 1), errors
+    assert b"does not work on Windows: run it in WSL or in a container" in errors
