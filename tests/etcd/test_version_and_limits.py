@@ -31,13 +31,15 @@ def gets(count):
     [({}, "3.5.30", "3.5.0"), ({"etcd_version": "3.6.14"}, "3.6.14", "3.6.0")],
     indirect=["config"],
 )
-async def test_status_reports_the_chosen_version_with_the_fields_of_etcd_3_6(etcd, http, kv, version, of_cluster):
+async def test_a_node_reports_the_chosen_version_with_the_fields_of_etcd_3_6(etcd, http, kv, version, of_cluster):
     status = await etcd(methods.STATUS)
     assert (status.version, status.storageVersion) == (version, of_cluster)
     assert status.dbSizeQuota == (await kv.status())["quota_bytes"] > status.dbSize
     assert status.downgradeInfo == m.DowngradeInfo(enabled=False)
     async with http.post("/v3/maintenance/status", data="{}") as answer:
         assert (await answer.json())["downgradeInfo"] == {}
+    async with http.get("/version") as answer:
+        assert await answer.json() == {"etcdserver": version, "etcdcluster": of_cluster, "storage": of_cluster}
 
 
 @pytest.mark.parametrize(

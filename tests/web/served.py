@@ -124,7 +124,8 @@ class Port:
 @asynccontextmanager
 async def port(is_open=True, wants_certificate=False, security=PLAIN):
     """Serve a node until the end of the block. is_open: it has loaded its state."""
-    node, site = await ready(), Site(None)
+    node = await ready()
+    site = Site(None, node.api.config.etcd_version)
     if is_open:
         site.open(node.api, node.etcd)
     served = Port(node, site, await Http1.start(site, AllowedHosts([], is_local=True), wants_certificate), security)

@@ -163,7 +163,9 @@ def test_every_call_has_a_row():
     assert COMMANDS.keys() == command_schema.KINDS.keys() - of_nodes
     assert {*ETCD, *methods.NOT_OFFERED} == {route.method for route in ROUTES.values()}
     of_etcd = grpc_over_http1.ROUTE, "/{version:v3|v3beta}/{method:.*}"
-    assert HTTP.keys() == {f"{one.method} {one.path}" for one in Site(None).routes() if one.path not in of_etcd}
+    assert HTTP.keys() == {
+        f"{one.method} {one.path}" for one in Site(None, "3.5.30").routes() if one.path not in of_etcd
+    }
     untested = [call for table in (OWN, COMMANDS, ETCD, HTTP) for call, rows in table.items() if not rows]
     assert untested == ["POST /page/logout", "GET /page/{file}"]
 
