@@ -71,6 +71,12 @@ async def test_doctor_warns_of_the_limit_of_a_node(config, say):
         assert warning["what"] == "The limit watches_max is nearly reached: 4 of 5 on node 1"
 
 
+async def test_doctor_does_not_count_its_own_spare_place(config, say):
+    async with running(replace(config, connections_max=1)), paxoskv.connect(config.listen_client, timeout_s=60):
+        (warning,) = await warnings(say)
+    assert warning["what"] == "The limit connections_max is reached: 1 of 1 on node 1"
+
+
 def test_a_leader_sends_heartbeats_while_it_applies_a_long_slot(monkeypatch):
     lab = Lab(3)
     lab.elect()

@@ -5,20 +5,23 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from contextlib import AsyncExitStack
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 import paxoskv
+from paxoskv.grpc.http2 import PREFACE
 from paxoskv.internal.histogram import Histogram
 from paxoskv.net import protocol
 from paxoskv.node.metrics import HISTOGRAM, METRICS, Metric
 from paxoskv.web.metrics import PREFIX, expose
 from tests.cluster.wire import plain_client
 from tests.manual import read
-from tests.support import PortLease
-from tests.web.nodes import Visitor, config_in, running
+from tests.support import PortLease, eventually
+from tests.web.nodes import Visitor, config_in, plain_connection, running
 
 
 async def samples(visitor: Visitor) -> dict[str, float]:
@@ -121,3 +124,21 @@ def test_a_histogram_is_exposed_in_seconds_with_cumulative_buckets() -> None:
     values = {one.labels.get("le", one.name.rpartition("_")[2]): one.value for one in family.samples}
     assert [values[name] for name in ("0.00025", "0.002", "0.004", "8.192", "+Inf", "count")] == [1, 1, 2, 2, 3, 3]
     assert (values["sum"], family.samples[0].labels["peer"]) == (pytest.approx(100, rel=0.05), "2")
+
+
+async def test_a_node_reports_its_limits_on_watches_and_connections_and_their_use(tmp_path, ports):
+    config = replace(config_in(tmp_path, ports), watches_max=7, connections_max=9)
+    expected = {"mvcc_watchers": 1, "mvcc_watchers_max": 7, "network_connections_max": 9}
+    expected |= {"network_client_connections": 1, "network_grpc_connections": 3}
+    async with running(config) as visitor, AsyncExitStack() as stack:
+        kv = await stack.enter_async_context(paxoskv.connect(config.listen_client, timeout_s=60))
+        await stack.enter_async_context(kv.watch("a"))
+        for _ in range(3):
+            _, writer = await plain_connection(stack, config.http_address)
+            writer.write(PREFACE)
+
+        async def are_reported():
+            found = await samples(visitor)
+            return {name: found[PREFIX + name] for name in expected} == expected
+
+        await eventually(are_reported, 60, "the gauges")

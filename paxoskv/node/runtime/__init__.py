@@ -1,6 +1,6 @@
 """What a node needs from the event loop and the operating system.
 
-- The event loop: `supervisor` (tasks), `loop_lag` (stalls).
+- The event loop: `supervisor` (tasks), `loop_lag` (stalls), `recent_events` (counts for the last 15 minutes).
 - The host: `clock_and_file_limits`, `memory` and `cgroups` (its limits), `ports`,
   `tls_memory_admission` (memory for connections), `certificate_reload`, `logs`, `exits` (exit codes).
 """

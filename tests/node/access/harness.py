@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from paxoskv.kv import commands, permissions
+from paxoskv.kv import commands, permissions, validation
 from paxoskv.kv.permissions import ADMIN, READ, WRITE, Action
 from paxoskv.net import protocol
 from paxoskv.node.request_types import Caller
 from tests.node.client_port.harness import RequestsHarness
-from tests.node.lab import Answers
+from tests.node.lab import Answers, do
 
 TTL_MS = 5000
+REVOCATION = permissions.TAKE, "ana", "team"
 
 
 class Somebody(Answers):
@@ -65,3 +66,31 @@ class RightsHarness:
     def renewed(self, user: str | None, *leases: int) -> list[bool]:
         """Return which of some leases go on."""
         return [ttl_ms == TTL_MS for ttl_ms in self.ask(user, commands.keep_alive(leases))[3]]
+
+
+class Race(RightsHarness):
+    """An upgraded node that takes several writes before it proposes the first."""
+
+    def __init__(self):
+        super().__init__()
+        self.lab, self.service = self.harness.lab, self.harness.service
+        self.lab.mesh.handshake.supported.update(validation.FEATURES)
+        self.enforce()
+
+    def command(self, user, make, *arguments):
+        self.seq[user] += 1
+        return make(self.sessions[user], self.seq[user], 0, *arguments)
+
+    def send(self, user, command):
+        """Return the answers of a new connection that has sent a command."""
+        do(self.service.requests.parse((protocol.WRITE, 1, command), sender := Somebody(user)))
+        return sender.got
+
+    def revoke(self):
+        self.send("root", self.command("root", commands.govern, REVOCATION))
+
+
+def denials(caplog):
+    return [
+        (one.user, one.remote, one.action, one.on) for one in caplog.records if vars(one).get("outcome") == "denied"
+    ]

@@ -10,7 +10,7 @@ from paxoskv.kv.replies import APPLIED
 from paxoskv.node.access import audit
 from paxoskv.node.request_types import Caller, result_of
 from tests.etcd.direct import delete, put, ready
-from tests.node.access.test_denials import Race, denials
+from tests.node.access.harness import Race, denials
 from tests.virtual_time import on_virtual_time
 
 pytestmark = pytest.mark.core

@@ -11,42 +11,13 @@ from paxoskv.node.access import audit
 from paxoskv.node.read_executor import Reading
 from paxoskv.node.request_types import Caller, Refusal, ShortCall
 from tests.kv.users import LIMITS
-from tests.node.access.harness import RightsHarness, Somebody
+from tests.node.access.harness import Race, Somebody, denials
 from tests.node.lab import do
 
 pytestmark = pytest.mark.core
 
-REVOCATION = permissions.TAKE, "ana", "team"
 COUNTER = ops.incr(b"jobs/n", 1, 60_000)
 """It needs a feature that the log does not require yet."""
-
-
-class Race(RightsHarness):
-    """An upgraded node that takes several writes before it proposes the first."""
-
-    def __init__(self):
-        super().__init__()
-        self.lab, self.service = self.harness.lab, self.harness.service
-        self.lab.mesh.handshake.supported.update(validation.FEATURES)
-        self.enforce()
-
-    def command(self, user, make, *arguments):
-        self.seq[user] += 1
-        return make(self.sessions[user], self.seq[user], 0, *arguments)
-
-    def send(self, user, command):
-        """Return the answers of a new connection that has sent a command."""
-        do(self.service.requests.parse((protocol.WRITE, 1, command), sender := Somebody(user)))
-        return sender.got
-
-    def revoke(self):
-        self.send("root", self.command("root", commands.govern, REVOCATION))
-
-
-def denials(caplog):
-    return [
-        (one.user, one.remote, one.action, one.on) for one in caplog.records if vars(one).get("outcome") == "denied"
-    ]
 
 
 @pytest.mark.parametrize("audit_writes", [False, True])
