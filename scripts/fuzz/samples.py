@@ -8,6 +8,7 @@ from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations
 from paxoskv.kv.validation import FEATURES
 from paxoskv.net import paxos_codec, peer_handshake, protocol
+from paxoskv.net.client_identity import Program
 from paxoskv.net.flow_control import MARK, MARKED, PIECE
 from paxoskv.net.peer_handshake import Incarnation
 from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, Mirrored, StateDigests, TimedMarked
@@ -171,6 +172,9 @@ def requests(rng: Random) -> list[Tree]:
         (protocol.WATCH, number % 8 + 1, b"", b"", 0, protocol.PREVIOUS),
         (protocol.CANCEL, number, number % 8 + 1),
         (protocol.SYNC, number, mode),
+        (protocol.CLIENTS, number, rng.choice((1, 2000))),
+        (protocol.BLOCK, number, rng.choice(("", "192.0.2.1", "2001:db8::1")), "other.py", 1000),
+        (protocol.UNBLOCK, number, "", "other.py"),
     ]
     gets = tuple((protocol.GET, number + more, protocol.LINEARIZABLE, key) for more in range(3))
     return [*single, *bundles(rng, single), gets, (writes[0],) * 3]
@@ -228,7 +232,7 @@ def hellos(to_node: int = NODE, seq: int = SEQ, cluster: str = CLUSTER) -> list[
     return [protocol.decode(hello.encode()), protocol.decode(peer_handshake.encode_refusal("who are you", hello.life))]
 
 
-HELLO: Tree = (protocol.MAGIC, protocol.PROTOCOL, (protocol.BUNDLES,))
+HELLO: Tree = (protocol.MAGIC, protocol.PROTOCOL, (protocol.BUNDLES,), Program("fuzz", 1).encode())
 
 TOML = (
     b'node = 1\ndir = "/tmp/x"\ncluster = "1=127.0.0.1:7401,2=127.0.0.1:7402,3=[::1]:7403"\nwindow = 8\n',

@@ -36,7 +36,8 @@ class Port(Protocol):
 
 @dataclass
 class _Term:
-    end: asyncio.TimerHandle
+    end_s: float
+    timer: asyncio.TimerHandle
     refusals: int = 0
 
 
@@ -93,7 +94,7 @@ class Oversight:
         watches = ((caller, programs.get(caller.address, ETCD_CLIENT), count) for caller, count in self._watches())
         rows, is_complete = self.census.rows(connections, watches)
         blocks = tuple(
-            BlockRow(block, max(0, round(1000 * (term.end.when() - now_s))), term.refusals)
+            BlockRow(block, max(0, round(1000 * (term.end_s - now_s))), term.refusals)
             for block, term in self.blocks.items()
         )
         self.forget(address)
@@ -103,13 +104,14 @@ class Oversight:
         """Refuse clients for a while, counted from now. Return the number of connections that this has ended."""
         if not self.lift(block) and len(self.blocks) >= BLOCKS_MAX:
             return Refusal(protocol.BAD_REQUEST, f"a node keeps at most {BLOCKS_MAX} blocks: lift another one", 0)
-        self.blocks[block] = _Term(asyncio.get_running_loop().call_later(duration_s, self.lift, block))
+        loop = asyncio.get_running_loop()
+        self.blocks[block] = _Term(loop.time() + duration_s, loop.call_later(duration_s, self.lift, block))
         return sum(port.end_blocked(block) for port in self.ports)
 
     def lift(self, block: Block) -> bool:
         """End a block, and return whether it existed."""
         if term := self.blocks.pop(block, None):
-            term.end.cancel()
+            term.timer.cancel()
         return term is not None
 
     def refuses(self, address: str, program: Program) -> bool:
