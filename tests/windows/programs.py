@@ -189,7 +189,6 @@ def serve():
     replica = {
         "me": "127.0.0.1:7401",
         "members": "127.0.0.1:7401",
-       
         "require_node": False,
     }
     for options in ({}, replica):
