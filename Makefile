@@ -66,12 +66,13 @@ test-deploy: $(INSTALLED)  ## run the files of deploy/ with their real tools, an
 docs: $(INSTALLED)  ## build the manual as a site with search, in build/manual/site; a warning fails
 	@exec $(BIN)/python -m scripts.manual
 
-lint: $(INSTALLED)  ## check format, lint, layers, and types for Linux and macOS; changes no file
+lint: $(INSTALLED)  ## check format, lint, layers, and types for Linux, macOS and Windows; changes no file
 	$(BIN)/ruff format --check
 	$(BIN)/ruff check
 	$(BIN)/lint-imports --no-cache
 	$(BIN)/mypy --platform linux
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 @scripts/windows/typed.txt
 
 check: lint test-all  ## lint, then all tests
 

@@ -8,8 +8,8 @@ VERSION_NUMBER = "the version number"
 """Stands for paxoskv/version.py if nothing else in that file has changed."""
 
 _SHORT_TESTS = frozenset({"readme", "tests"})
-_PYTEST = _SHORT_TESTS | {"long", "root", "crowd", "hosts", "hosts-newest"}
-_MANUAL = _SHORT_TESTS | {"lint", "long", "previous"}
+_PYTEST = _SHORT_TESTS | {"long", "root", "crowd", "hosts", "hosts-newest", "windows"}
+_MANUAL = _SHORT_TESTS | {"lint", "long", "previous", "windows"}
 _TESTS_OF_SIMULATOR = _SHORT_TESTS | {"lint", "long", "mutants"}
 _SIMULATOR = _TESTS_OF_SIMULATOR | {"seeds", "slowness", "overload", "deploys", "progress", "fuzz", "previous"}
 """The fuzzer runs simulated nodes, `progress` uses the invariants, and the manual's examples run `simulate`."""

@@ -129,6 +129,7 @@ STEPS = {
         sample="etcdctl differential patroni",
     ),
     "redis-py": Step("waiting", "redis-py's tests of its locks", "python -m scripts.redis_py"),
+    "windows": Step("waiting", "The clients and commands under Wine", "python -m scripts.windows"),
     "readme": Step(
         "busy",
         "The README in a fresh clone, with the core tests",
