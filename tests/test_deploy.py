@@ -260,6 +260,30 @@ def test_the_alerts_about_the_quota_fire_at_80_and_at_100_percent(tmp_path: Path
     promtool("test", "rules", "test.yml", cwd=tmp_path)
 
 
+@pytest.mark.parametrize(
+    ("name", "used", "limit"),
+    [
+        ("ManyWatches", "mvcc_watchers", "mvcc_watchers_max"),
+        ("ManyConnections", "network_client_connections", "network_connections_max"),
+        ("ManyConnections", "network_grpc_connections", "network_connections_max"),
+    ],
+)
+def test_a_limit_of_a_node_raises_its_alert_from_80_percent_on(
+    tmp_path: Path, name: str, used: str, limit: str
+) -> None:
+    idle = {"network_client_connections": "1x9", "network_grpc_connections": "1x9"}
+    values = idle | {used: "79x2 80x2 10x2", limit: "100x9"}
+    series = [{"series": f'paxoskv_{metric}{{instance="a"}}', "values": text} for metric, text in values.items()]
+    fired = {"exp_labels": {"instance": "a", "severity": "warning"}, "exp_annotations": annotations(name)}
+    checks = [
+        {"eval_time": when, "alertname": f"Paxoskv{name}", "exp_alerts": expected}
+        for when, expected in (("2m", []), ("5m", [fired]), ("8m", []))
+    ]
+    test = {"interval": "1m", "input_series": series, "alert_rule_test": checks}
+    (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")], "tests": [test]}))
+    promtool("test", "rules", "test.yml", cwd=tmp_path)
+
+
 def annotations(alert: str) -> dict[str, str]:
     """Return what an alarm says."""
     (group,) = yaml.safe_load((DEPLOY / "alerts.yml").read_text(encoding="utf-8"))["groups"]
