@@ -22,5 +22,5 @@ Where to start reading: `methods` and `messages` (the API), `api` (the way of a 
 call, and `paxoskv.node.api` in etcd's terms), `deadlines`, `errors` and `responses` (what clients receive). The
 handlers: `put_delete_compact`, `ranges` and `txn`, `watch` (with `watch_event_encoding` and `watch_send_queue`),
 `leases`, `locks` (and elections), `auth`, `maintenance`, `snapshot`. `client` is the other side. The JSON gateway is in
-`paxoskv.web.etcd_json_gateway`.
+`paxoskv.web.etcd_json_gateway`. `client_oversight` counts and blocks clients.
 """
