@@ -143,7 +143,7 @@ def lock_command(
         return perform(client, lambda kv: show(kv, name, client.as_json))
     if not words:
         raise click.UsageError("Missing argument 'CMD...'.")
-    refuse_on_windows("`paxoskv lock` with a command")
+    refuse_on_windows("`lock` with a command")
 
     async def work(kv: Client) -> int:
         holding = _lock(kv, name, schedule, time_limit_s, ttl_s=ttl_s, value=lock_job_exclusion.owner(name))
@@ -220,7 +220,7 @@ def elect_command(
     if listen:
         return run_loop(connected(client, lambda kv: _listen(kv, name, client.as_json)))
     if command:
-        refuse_on_windows("`paxoskv elect` with a command")
+        refuse_on_windows("`elect` with a command")
     return run_loop(
         connected(client, lambda kv: _campaign(kv, client, name, os.fsencode(value or ""), command, **waiting)),
         shares_streams=True,
