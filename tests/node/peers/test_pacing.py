@@ -10,11 +10,12 @@ from paxoskv.internal import tcp_progress
 from paxoskv.net import peer_link, protocol
 from paxoskv.net.paxos_codec import encode
 from paxoskv.paxos.messages import PreVote
-from tests.internal.test_repeated_packets import IP_MINTTL
 from tests.node.peers.meshes import Node, Peer
 from tests.nodes import PATIENCE_S, Running, config_in
 from tests.support import LOOPBACK, eventually
 
+IP_MINTTL = 21
+"""The socket drops packets with a lower TTL."""
 RATE = struct.Struct("l")
 NO_LIMIT = -1
 
