@@ -12,9 +12,9 @@ keeps a task, lease or watch after its block ends.
 
 Where to start reading: `wait_queue` (waiting under a lease), `waiter_lookup` (including etcd's clients), `retry`
 (outages and timeouts), `acquisitions_by_caller` (sharing an object), `locks`, `lock_listing`. The other recipes are
-`election` with `election_retry`, `barrier`, `counter`, `cache` with `mirror`, `settings`, `registration` with
-`registration_keeper`, `partitioner` with `partitioner_member`, `rate_limiter` with `clock_periods`, `queue` with
-`free_items`, `queue_claims` and `queue_removal`, and `periodic_job` with `job_schedules`, `job_records`,
+`election` with `election_retry`, `barrier` with `barrier_party`, `counter`, `cache` with `mirror`, `settings`,
+`registration` with `registration_keeper`, `partitioner` with `partitioner_member`, `rate_limiter` with `clock_periods`,
+`queue` with `free_items`, `queue_claims` and `queue_removal`, and `periodic_job` with `job_schedules`, `job_records`,
 `job_decisions` (what to do when), `job_attempt_runner` (outcomes), `work` (calling the user's function), `timetable`
 (keeping schedules) and `scheduler`.
 """
