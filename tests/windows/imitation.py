@@ -7,6 +7,7 @@ refused. Only the tour under Wine shows that the rest works.
 import asyncio
 import ctypes
 import importlib
+import io
 import os
 import runpy
 import select
@@ -35,6 +36,7 @@ def pose():
         for name in names.split():
             vars(module).pop(name, None)
     asyncio.ProactorEventLoop = type("ProactorEventLoop", (asyncio.SelectorEventLoop,), {})
+    io._WindowsConsoleIO = type("Console", (), {})  # pytest looks for it
     ctypes.WinDLL = mock.Mock()
     sys.platform = "win32"
 

@@ -1,6 +1,7 @@
 """Runs programs and commands in the Windows Python that `python -m scripts.windows` provides, or else in this one."""
 
 import os
+import re
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -16,6 +17,8 @@ PYTHON = WINDOWS_PYTHON or sys.executable
 PATIENCE_S = 100
 PIPES = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
 """Under Wine, Python cannot start with a terminal or a file as one of its streams."""
+WINES_COMPLAINT = re.compile(rb"Exception ignored [^\n]*signal wakeup fd.*?WinError 10035[^\n]*\n", re.DOTALL)
+"""Wine refuses one of two simultaneous sends on a socket. Ctrl-C can cause two on the socket that wakes a loop."""
 
 only_windows = pytest.mark.skipif(not WINDOWS_PYTHON, reason="needs Wine: `python -m scripts.windows` runs it")
 
@@ -55,6 +58,7 @@ class Laptop:
 def output_of(process, given=b"", *, may_warn=False):
     """Wait until a process has succeeded, and return the rest of its output."""
     out, errors = process.communicate(given, PATIENCE_S)
+    errors = WINES_COMPLAINT.sub(b"", errors)
     assert process.returncode == 0, (out + errors).decode(errors="replace")
     assert b"Traceback" not in errors if may_warn else not errors, errors.decode(errors="replace")
     return out

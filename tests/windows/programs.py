@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import subprocess
 import sys
 import threading
 import time
@@ -161,6 +162,18 @@ def lock_a_draft_twice():
 
     with reserved(Path("draft")), suppress(FileExistsError), reserved(Path("draft")):
         raise AssertionError("two writers have the same draft")
+
+
+def start_a_shell_without_input():
+    subprocess.run([sys.executable, "-m", "paxoskv", "shell"], stdin=subprocess.DEVNULL, timeout=60, check=True)
+
+
+def leave_a_pipe_early(key):
+    """Only a pipe that was created here reports the errors of Windows."""
+    command = [sys.executable, "-m", "paxoskv", "get", key, "--raw", "--timeout=60"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        process.stdout.read(1)
+    say(process.returncode)
 
 
 def print_wine_prefix():

@@ -7,8 +7,10 @@ import stat
 import pytest
 
 from paxoskv.backup.reader import open_backup
-from paxoskv.cli.app import COMMANDS
-from tests.windows.laptop import PATIENCE_S, only_windows, output_of
+from paxoskv.cli.app import COMMANDS, UNIX_ONLY
+from scripts.cluster import http_endpoint
+from tests.windows import programs
+from tests.windows.laptop import PATIENCE_S, WINES_COMPLAINT, only_windows
 
 pytestmark = pytest.mark.cluster
 
@@ -92,7 +94,9 @@ def test_a_watch_survives_the_leader_and_ends_at_ctrl_c(laptop, cluster, kv):
         cluster.start(leader)
         assert json.loads(process.stdout.readline())["value"] == "after"
         process.send_signal(signal.SIGINT)
-        assert output_of(process, may_warn=True) == b""
+        out, errors = process.communicate(timeout=PATIENCE_S)
+    assert (process.returncode, out) == (128 + signal.SIGINT, b""), errors
+    assert b"Traceback" not in WINES_COMPLAINT.sub(b"", errors)
 
 
 def test_the_help_lists_every_command(command):
@@ -102,10 +106,35 @@ def test_the_help_lists_every_command(command):
     assert listed >= set(COMMANDS)
 
 
+def test_ctrl_c_makes_a_leader_resign(laptop, command, kv):
+    with laptop.python("-m", "paxoskv", "elect", "chief", "ana", "--ttl=600", "--timeout=60") as process:
+        assert process.stdout.readline()
+        assert b"ana" in command("elect", "chief", "--who")
+        process.send_signal(signal.SIGINT)
+        process.communicate(timeout=PATIENCE_S)
+    assert kv.count("chief/").key_count == 0
+
+
+def test_a_reader_that_leaves_ends_a_command_quietly(laptop, kv):
+    kv.put("long", programs.LARGE)
+    assert int(laptop.run(programs.leave_a_pipe_early, "long")) == 128 + signal.SIGPIPE
+
+
+def test_the_shell_does_not_take_the_null_device_for_a_keyboard(laptop):
+    assert laptop.run(programs.start_a_shell_without_input) == ""
+
+
+@pytest.mark.parametrize("cluster", ["secured"], indirect=True)
+def test_keys_are_copied_from_etcds_api(command, plain, kv):
+    with plain.connect() as source:
+        source.put("etcd/binary", BINARY)
+    command("import", "--from-etcd", http_endpoint(1, plain.base_port), "--etcd-prefix=etcd/", "--once")
+    assert kv.get("etcd/binary").value == BINARY
+
+
 @only_windows
 @pytest.mark.parametrize(
-    "line",
-    ["cluster up", "node", "bench", "inspect x", "doctor --dir x", "watch k --exec x", "lock l -- x", "elect e v -- x"],
+    "line", [*sorted(UNIX_ONLY), "doctor --dir x", "top --dir x", "watch k --exec x", "lock l -- x", "elect e v -- x"]
 )
 def test_a_command_that_needs_unix_names_the_remedy_in_one_line(laptop, line):
     with laptop.python("-m", "paxoskv", *line.split()) as process:
