@@ -39,6 +39,12 @@ SESSIONS = {
         "paxoskv limit list -o json",
         "paxoskv upgrade finish -o json",
     ),
+    "clients": (
+        ONE_NODE,
+        "paxoskv clients block --program flood.py -o json",
+        "paxoskv lock door -- paxoskv clients list --seconds 0.1 -o json",
+        "paxoskv clients unblock --program flood.py -o json",
+    ),
     "locks": (
         ONE_NODE,
         "paxoskv lock -o json door true",
