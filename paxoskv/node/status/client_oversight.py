@@ -65,7 +65,7 @@ class Oversight:
 
         A caller who arrives during a census gets its counts from its beginning, and does not make it longer.
         """
-        if address in self._askers:
+        if self.is_asking(address):
             done(Refusal(protocol.BAD_REQUEST, "this connection is waiting for a list of clients already", 0))
             return
         loop = asyncio.get_running_loop()
@@ -73,6 +73,10 @@ class Oversight:
             self._began_s, self._end_s = loop.time(), loop.time() + duration_s
             self._set_census(Census(Random()))
         self._askers[address] = loop.call_at(min(self._end_s, loop.time() + duration_s), self._answer, address, done)
+
+    def is_asking(self, address: str) -> bool:
+        """Return whether a connection waits for a report."""
+        return address in self._askers
 
     def forget(self, address: str) -> None:
         """Stop counting for a caller who has its report or has left."""
