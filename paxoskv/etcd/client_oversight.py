@@ -26,7 +26,17 @@ CLOSE_S = 1.0
 It is accepted at all because only a call can carry the reason, and only a call shows whether it is a health probe.
 """
 
-_PROBES = {one.path.encode() for one in (methods.HEALTH_CHECK, methods.HEALTH_WATCH, methods.STATUS, methods.ALARM)}
+_PROBES = {
+    one.path.encode()
+    for one in (
+        methods.HEALTH_CHECK,
+        methods.HEALTH_WATCH,
+        methods.STATUS,
+        methods.ALARM,
+        methods.AUTHENTICATE,  # for `etcdctl endpoint health --user`
+        methods.MEMBER_LIST,  # for its --cluster
+    )
+}
 _WAITING = {
     one.path.encode()
     for one in (methods.WATCH, methods.KEEP_ALIVE, methods.SNAPSHOT, methods.OBSERVE, methods.LOCK, methods.CAMPAIGN)

@@ -103,6 +103,10 @@ async def test_the_list_names_a_flood_and_a_leak_of_watches(cli, connect, row_of
     assert [line.split()[1] for line in text.splitlines()[:3]] == ["PROGRAM", "leak", "flood"]
 
 
+async def test_the_list_leaves_out_its_own_connection(cli):
+    assert (await cli("clients", "list", "--seconds", "1", "-o", "json")).document["clients"] == []
+
+
 async def test_names_and_keys_cannot_steer_a_terminal(cli, connect):
     async with connect("\x1b[2J\nname") as kv, repeating(lambda: kv.get(b"\x1b]0;\xff")):
 
@@ -195,6 +199,9 @@ async def test_a_blocked_host_keeps_its_probes_and_its_diagnosis(cli, config, vi
     async with await dial(config.http_address) as channel:
         etcd = Etcd(channel)
         await asyncio.gather(etcd(methods.HEALTH_CHECK), etcd(methods.STATUS), etcd(methods.RANGE, b"health"))
+    async with await dial(config.http_address) as channel:  # as for `etcdctl endpoint health --cluster --user`
+        assert (await Etcd(channel)(methods.MEMBER_LIST)).members
+        assert "authentication is not enabled" in await error_of(Etcd(channel)(methods.AUTHENTICATE, "root", "secret"))
     get, backup = await cli("get", "a", timeout_s=2), await back_up("copy", "--timeout", "2")
     assert (get.code, BLOCKED in get.err, backup.returncode, BLOCKED in backup.stderr) == (3, True, 3, True)
 
