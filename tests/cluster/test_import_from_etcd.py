@@ -273,6 +273,8 @@ async def test_tls_and_a_password(kind, target, tmp_path_factory, ports, monkeyp
         refused = await copy(url, target, *tls, "--etcd-user", "root", "--timeout", "30", code=77)
         assert "ends with a line break" in refused["error"]
         monkeypatch.setenv("ETCDCTL_PASSWORD", "open sesame")
+        refused = await copy(url, target, *tls, "--etcd-user", "root:hunter2", "--timeout", "30", code=77)
+        assert ("into ETCDCTL_PASSWORD. " in refused["error"], "hunter2" in refused["error"]) == (True, False)
         assert (await copy(url, target, *tls, "--etcd-user", "root", "--timeout", "30"))["keys"] == 1
 
 

@@ -18,14 +18,13 @@ from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.signals import stop_signals
-from paxoskv.cli.migration.from_etcd.etcd_reader import Source
+from paxoskv.cli.migration.from_etcd.etcd_reader import PASSWORD_VARIABLE, Source
 from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
 from paxoskv.client import Client
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.partial_writes import reporting
 from paxoskv.internal.memory_files import small_file
 
-PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
 OUTAGE_S = 60.0
 """How long a write waits for our own cluster, at least."""
 

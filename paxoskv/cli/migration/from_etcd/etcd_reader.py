@@ -15,7 +15,7 @@ from paxoskv.cli.common.options import shown
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite
 from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
-from paxoskv.client.transport.login import Login
+from paxoskv.client.transport.login import login_hint
 from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.client import Stream, call, log_in, stream
 from paxoskv.grpc.client import Channel, new_channel
@@ -25,6 +25,8 @@ from paxoskv.net.dialling import NO_LOOKUP, SLOW_LOOKUP, Dialler
 from paxoskv.net.protocol import prefix_end
 
 T = TypeVar("T")
+
+PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
 
 PAGE_KEYS_MIN = 16
 PAGE_KEYS_MAX = 4096
@@ -209,7 +211,8 @@ class Source:
         if isinstance(error, RpcError) and error.code == Code.OUT_OF_RANGE:
             raise OutOfStep(f"etcd says: {error}")
         if isinstance(error, RpcError) and any(text in error.message for text in _DENIALS):
-            hint = Login(*self._login).hint if self._login and "authentication failed" in error.message else ""
+            refused = self._login if "authentication failed" in error.message else None
+            hint = login_hint(*refused, PASSWORD_VARIABLE) if refused else ""
             keys = f"the keys that begin with {shown(self.prefix)}" if self.prefix else "all keys"
             message = f"etcd does not let us read {keys}: {error}{hint}. See --etcd-user and --etcd-prefix"
             raise Failure(DENIED, "etcd_denied", message)
