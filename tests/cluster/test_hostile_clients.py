@@ -288,6 +288,7 @@ async def test_connections_beyond_the_limit(tmp_path: Path, ports: PortLease) ->
         inside = [await PlainClient.welcomed(node.client_port) for _ in range(10)]
         for _ in range(20):
             async with wire(node.client_port) as surplus:
+                surplus.send(protocol.MAGIC, protocol.PROTOCOL)
                 ((magic, zero, reason),) = await surplus.until_closed()
                 assert (magic, zero, "at most 10 connections" in reason) == (protocol.MAGIC, 0, True)
         assert (await inside[0].request(S))[0] == protocol.OK
@@ -304,8 +305,10 @@ async def test_clients_that_do_not_fit_below_the_limit_of_open_files(tmp_path: P
     node.through = ["sh", "-c", 'ulimit -n 120 && exec "$@"', "sh"]
     async with cluster:
         await node.speaks("fewer clients than configured")
-        crowd = [await Wire.dial(node.client_port) for _ in range(60)]
-        ((magic, zero, reason),) = await crowd[-1].until_closed()
+        crowd = [await PlainClient.welcomed(node.client_port) for _ in range(24)]
+        async with wire(node.client_port) as surplus:
+            surplus.send(protocol.MAGIC, protocol.PROTOCOL)
+            ((magic, zero, reason),) = await surplus.until_closed()
         assert (magic, zero, "serves at most 24 connections" in reason) == (protocol.MAGIC, 0, True)
         for connection in crowd:
             await connection.close()

@@ -11,7 +11,7 @@ from paxoskv.net.client_identity import Program
 from paxoskv.net.frames import frame
 from paxoskv.node.client_port import places
 from paxoskv.node.client_port.places import SPARE_PLACES, Places
-from paxoskv.node.runtime.clock_and_file_limits import WAITING_MAX
+from paxoskv.node.runtime.clock_and_file_limits import CONNECTIONS_MIN, WAITING_MAX
 from tests.cluster.wire import PlainClient, wire
 from tests.node.client_port.ports import CONNECTIONS_MAX, port as port
 from tests.support import LOOPBACK
@@ -49,9 +49,9 @@ def test_the_connection_that_has_been_silent_longest_makes_room():
 def test_silent_connections_give_way_when_files_run_short(monkeypatch, connections_max):
     room = Places(connections_max, is_never_unread)
     hello(room, "served")
-    room.arrive("silent")
     monkeypatch.setattr(places, "has_files_left", lambda spare: False)
-    assert room.arrive("doctor") == "silent"
+    assert [room.arrive(number) for number in range(CONNECTIONS_MIN)] == [None] * CONNECTIONS_MIN
+    assert room.arrive("doctor") == 0
 
 
 async def test_a_hello_that_has_arrived_is_read_although_a_rush_of_connections_follows_it(port, monkeypatch):
@@ -59,7 +59,7 @@ async def test_a_hello_that_has_arrived_is_read_although_a_rush_of_connections_f
     greeting = frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL, (), Program("paxoskv", 1, True).encode()))
     with ExitStack() as stack:
         # These calls block the loop, so the port finds all the connections in one turn.
-        rush = [stack.enter_context(socket.create_connection((LOOPBACK, port.number))) for _ in range(20)]
+        rush = [stack.enter_context(socket.create_connection((LOOPBACK, port.number))) for _ in range(40)]
         doctor = rush[CONNECTIONS_MAX]
         doctor.sendall(greeting)
         doctor.setblocking(False)
@@ -72,6 +72,7 @@ def test_only_an_operator_may_keep_one_of_the_last_files():
     room, last = Places(10, is_never_unread), 1 << 62
     if places.may_keep(last):
         pytest.skip("this process has no limit on open files")
+    assert [hello(room, number, descriptor=last) for number in range(CONNECTIONS_MIN)] == [""] * CONNECTIONS_MIN
     assert "too many files" in hello(room, "client", descriptor=last)
     assert hello(room, "doctor", True, last) == ""
 
