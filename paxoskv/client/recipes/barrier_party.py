@@ -16,7 +16,7 @@ from paxoskv.client.recipes.retry import through_outages, through_refusals
 from paxoskv.client.recipes.wait_queue import QueuePosition
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.errors import PaxoskvError
+from paxoskv.errors import OutcomeUnknown, PaxoskvError
 
 MUST_FINISH = b".f"
 """Ends the key of such a party. It finishes by putting the round again, whose version counts that."""
@@ -28,6 +28,21 @@ class FinishingParty(QueuePosition):
     def __init__(self, kv: Store, directory: bytes, ttl_s: float, what: str, holder: Holder, name: bytes) -> None:
         super().__init__(kv, directory, ttl_s, what, holder, name, MUST_FINISH)
         self._staying: asyncio.Task[None] | None = None
+
+    async def enter(self) -> None:
+        """Join the line, as `QueuePosition.enter`. If an outage swallows the answer, find out what the write has done.
+
+        Giving up would break a round that has begun with this party. `persist` then takes the lease up, or joins again.
+        """
+        try:
+            await super().enter()
+        except OutcomeUnknown:
+            if not self.lease.is_entered:  # Only a lease was asked for.
+                raise
+            entry = await through_outages(self._kv, self._settled_entry, None, lambda: self.has_left)
+            self.mark_deleted()  # Nothing renews a lease whose grant had no answer, so it counts as lost in any case.
+            if entry is not None:
+                self._on_put(entry.key, entry.created)
 
     def stay(self) -> None:
         """Take the lease up again after each outage, from now on."""
@@ -50,6 +65,10 @@ class FinishingParty(QueuePosition):
         """Give up the place, as `QueuePosition.leave`."""
         self._stop_staying()
         return await super().leave(timeout_s)
+
+    async def _settled_entry(self) -> Entry | None:
+        await self._kv.settle()
+        return (await self._kv.get(self._key_of(self.lease.id))).entry
 
     def _stop_staying(self) -> None:
         # Closing the client ends the task too, and any thread may leave the block after that.
