@@ -65,7 +65,7 @@ def _awaiting_thread(call: Future[Any]) -> threading.Thread | None:
     callbacks: list[Callable[..., object]] | None = getattr(call, "_done_callbacks", None)
     if callbacks is None:
         return None
-    if threading.current_thread().name.startswith("asyncio_"):  # A loop's own executor always gets that callback.
+    if threading.current_thread().name.rpartition("_")[0] == "asyncio":  # A loop's own executor gets that callback.
         until_s = time.monotonic() + _CHAINING_S
         while not callbacks and time.monotonic() < until_s:
             time.sleep(_POLL_S)

@@ -180,3 +180,46 @@ def test_code_that_is_passed_the_context_still_works_for_the_holder(lock, way):
     hold()
     with in_a_pool(hold):
         pass
+
+
+def test_a_call_in_a_pool_with_a_name_like_that_of_asyncio_waits_for_no_loop(lock, monkeypatch):
+    monkeypatch.setattr(time, "sleep", pytest.fail)
+    with lock, ThreadPoolExecutor(1, "asyncio_helpers") as pool:
+        assert pool.submit(copy_context().run, present_holder).result() is present_holder()
+
+
+@pytest.mark.parametrize("way", [directly, through_to_thread])
+def test_a_thread_that_a_leader_has_started_waits_for_the_term_when_it_closes_the_client(node, kv, way):
+    own, seen = sync.connect(node.endpoint, timeout_s=60).open(), []
+    election, closer = sync.Election(own, "name", ttl_s=600), threading.Thread(target=way, args=[own.close])
+
+    def work():
+        closer.start()
+        assert election.lost.wait(60)
+        closer.join(0.5)
+        seen.append(own.get("a").value)
+
+    kv.put("a", "still open")
+    election.lead(work, stop_timeout_s=60)
+    closer.join()
+    assert seen == [b"still open"]
+
+
+@pytest.mark.parametrize("closes", [False, True])
+def test_a_thread_that_a_job_has_started_waits_for_the_job_when_it_stops_the_scheduler(node, closes):
+    kv, seen, has_stopped = sync.connect(node.endpoint, timeout_s=60).open(), [], threading.Event()
+    jobs = sync.Scheduler(kv, stop_timeout_s=60)
+
+    def stop():
+        (kv.close if closes else jobs.stop)()
+        has_stopped.set()
+
+    @jobs.job("name", period_s=1, ttl_s=600)
+    def work():
+        threading.Thread(target=stop).start()
+        seen.append(has_stopped.wait(0.5))
+
+    jobs.start()
+    assert has_stopped.wait(60)
+    kv.close()
+    assert seen[0] is False
