@@ -67,6 +67,18 @@ def test_the_command_finds_the_password_file_in_another_directory(
     assert told.code == 0, told.err
 
 
+def test_the_watch_outlives_the_directory_in_which_it_has_started(
+    call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    Path("password").write_text(PASSWORD)
+    Path("release").mkdir()
+    monkeypatch.chdir("release")
+    monkeypatch.setenv("PAXOSKV_PASSWORD_FILE", "../password")
+    command = f"cd {shlex.quote(str(tmp_path))}; test -d release || exit 0; {PAXOSKV} put k again && rmdir release"
+    told = call(*WATCH, "--endpoints", endpoints, "--user", "ana", "--limit", "2", "--exec", command)
+    assert (told.code, (tmp_path / "release").exists()) == (0, False), told.err
+
+
 async def test_the_command_finds_the_tls_files_in_another_directory(
     call: Call, tmp_path: Path, ports: PortLease
 ) -> None:
