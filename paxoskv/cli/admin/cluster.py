@@ -334,12 +334,9 @@ def _reporting_survivors(layout: Layout) -> Iterator[list[Started]]:
 
 def _in_foreground(layout: Layout, started: list[Started], as_json: bool) -> int:
     """Report events until Ctrl-C or until stdout is closed, and then stop every node."""
-    narrator, endpoints, directory = EventPrinter(as_json), layout.endpoints, str(layout.directory)
-    text = f"starting {len(started)} nodes, data and logs in {directory}, clients connect to {','.join(endpoints)}"
     try:
-        narrator.print(text, "started", endpoints=endpoints, directory=directory)
         with handlers_restored():
-            return asyncio.run(follow(layout, started, narrator))
+            return asyncio.run(follow(layout, started, EventPrinter(as_json)))
     except OutputLost:  # for example, the terminal was closed
         processes.wait_found(layout, started)
         processes.stop_all(layout)

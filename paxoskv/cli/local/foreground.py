@@ -142,6 +142,9 @@ async def follow(layout: Layout, started: Collection[Started], narrator: EventPr
     stop = asyncio.Event()
     for number in STOP_SIGNALS:
         call_on_signal(number, stop.set)
+    endpoints, directory = layout.endpoints, str(layout.directory)
+    text = f"starting {len(started)} nodes, data and logs in {directory}, clients connect to {','.join(endpoints)}"
+    narrator.print(text, "started", endpoints=endpoints, directory=directory)
     watcher = Watcher(layout, started, narrator)
     await watcher.watch(stop)
     if not stop.is_set():

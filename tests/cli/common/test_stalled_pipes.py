@@ -152,6 +152,21 @@ async def test_a_local_cluster_stops_as_usual_although_its_reader_has_stalled(
     assert (await ending(process))[0] == 0
 
 
+async def test_sigint_stops_the_nodes_of_a_local_cluster_whose_first_line_waits_for_its_reader(
+    spawn: Spawn, pipe: int, ports: PortLease, tmp_path: Path
+) -> None:
+    while has_room(pipe):
+        os.write(pipe, bytes(select.PIPE_BUF))
+    base, where = ports.base(nodes=1), ("--dir", str(tmp_path / "cluster"))
+    process = await spawn("cluster", "up", "--nodes", "1", "--base-port", str(base), *where, stdout=pipe)
+    try:
+        async with paxoskv.connect(f"127.0.0.1:{base + 1}", timeout_s=PATIENCE_S):
+            process.send_signal(signal.SIGINT)
+        assert (await ending(process))[0] == 0
+    finally:
+        await ending(await spawn("cluster", "down", *where))
+
+
 @pytest.mark.parametrize("shares_streams", [False, True])
 def test_a_loop_gives_the_handlers_back(shares_streams: bool) -> None:
     def handler(*_: object) -> None:
