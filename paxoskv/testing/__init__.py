@@ -17,6 +17,8 @@ in any event loop. `paxoskv.pytest_plugin` offers them as fixtures.
 Both use only free ports, and write and sync their journals as in production. They leave no process or directory behind.
 On Linux this holds even if the tests are killed, except for the directory of an in-process node.
 
+No node runs on Windows. There, `cluster`, `node` and `redirect` raise `unittest.SkipTest`, which pytest honors too.
+
 Where to start reading: `faces` (the public API), `engine` (a cluster), `single` (a node), `redirection` (points an
 application's clients at them), `real_sleep` (keeps a mock of `asyncio.sleep` away from paxoskv).
 """
