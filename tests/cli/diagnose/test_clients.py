@@ -164,6 +164,8 @@ async def test_a_block_is_an_outage_for_one_program_until_it_is_lifted(cli, conn
         assert (await cli("clients", "unblock", "--program", "flood")).code == 0
         assert (await cli("clients", "unblock", "--program", "flood")).code == 1
         assert (await flood.incr("count")).value == 1
+        with pytest.raises(paxoskv.LeaseLost, match=BLOCKED):
+            await lock.release()
         assert (await anext(aiter(watch))).entry.value == b"while blocked"
     audited = [(one.action, list(one.on)) for one in caplog.records if one.name == "paxoskv.node.audit"]
     assert audited[:2] == [("block clients", ["", "flood", "600 s"]), ("unblock clients", ["", "flood"])]
