@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -33,6 +35,14 @@ async def test_import_restores_all_exported_keys(shell: Shell, tmp_path: Path) -
         shell.delete(key)
     assert (await shell("import", str(path))).out == b"1,202 created\n"
     assert {key: shell.value(key) for key in keys} == keys
+
+
+async def test_an_import_may_end_within_one_tick_of_a_coarse_clock(
+    shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(importing, "time", SimpleNamespace(**vars(time) | {"monotonic": lambda: 1.0}))
+    outcome = await shell("import", written(tmp_path / "one.jsonl", {"a": "1"}))
+    assert (outcome.code, outcome.out) == (0, b"1 created\n")
 
 
 async def test_an_export_has_the_keys_of_a_prefix(shell: Shell) -> None:
