@@ -22,6 +22,8 @@ ARGUMENTS = {
     "bench": "--op put",
     "cas": "k v --absent",
     "certs node": "1 --host localhost",
+    "clients block": "--program name",
+    "clients unblock": "--program name",
     "elect": "name value true",
     "jobs": "pause name",
     "limit set": "leases_max 100",
