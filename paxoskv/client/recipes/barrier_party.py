@@ -32,7 +32,7 @@ class FinishingParty(QueuePosition):
     async def enter(self) -> None:
         """Join the line, as `QueuePosition.enter`. If an outage swallows the answer, find out what the write has done.
 
-        Giving up would break a round that has begun with this party. `persist` then takes the lease up, or joins again.
+        Giving up would break a round that has begun with this party. `persist` then takes the lease up.
         """
         try:
             await super().enter()
@@ -40,9 +40,10 @@ class FinishingParty(QueuePosition):
             if not self.lease.is_entered:  # Only a lease was asked for.
                 raise
             entry = await through_outages(self._kv, self._settled_entry, None, lambda: self.has_left)
+            if entry is None:  # The key may have expired in its round, and then nobody would come for another one.
+                raise
             self.mark_deleted()  # Nothing renews a lease whose grant had no answer, so it counts as lost in any case.
-            if entry is not None:
-                self._on_put(entry.key, entry.created)
+            self._on_put(entry.key, entry.created)
 
     def stay(self) -> None:
         """Take the lease up again after each outage, from now on."""
