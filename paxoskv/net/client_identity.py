@@ -8,7 +8,7 @@ from typing import NamedTuple
 NAME_BYTES_MAX = 128
 
 _LAYOUT = Struct(f">I?{NAME_BYTES_MAX}s")
-"""The length is fixed, so that a seed of the simulator gives the same run in every process."""
+"""The pid, whether the connection is diagnostic, and the name in UTF-8, padded with zeros."""
 
 
 class Program(NamedTuple):

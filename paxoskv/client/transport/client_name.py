@@ -6,7 +6,7 @@ import os
 import sys
 
 from paxoskv.errors import BadRequest
-from paxoskv.net.client_identity import NAME_BYTES_MAX
+from paxoskv.net.client_identity import NAME_BYTES_MAX, Program
 
 VARIABLE = "PAXOSKV_CLIENT_NAME"
 
@@ -22,6 +22,11 @@ def to_client_name(given: str | None) -> str:
     if "\0" in name or len(name.encode(errors="replace")) > NAME_BYTES_MAX:
         raise BadRequest(f"{source} must have at most {NAME_BYTES_MAX} bytes, and no NUL character")
     return name
+
+
+def this_program(client_name: str, is_diagnostic: bool) -> Program:
+    """Return what a hello states. client_name: "" for that of the process."""
+    return Program(client_name or name_of_process(), os.getpid(), is_diagnostic)
 
 
 def name_of_process() -> str:
