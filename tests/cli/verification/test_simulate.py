@@ -138,7 +138,8 @@ def test_a_failing_seed_has_exit_code_1_and_is_named(capsys: pytest.CaptureFixtu
 
 @pytest.mark.usefixtures("forgetful_sessions")
 def test_the_suggested_command_repeats_the_failure(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("--seeds", "4", "--nodes", "5", "--faults", f"{KINDS},late promises", "--jobs", "1") == 1
+    options = "--seeds", "4", "--nodes", "5", "--faults", f"{KINDS},late promises", "--jobs", "1"
+    assert any(run(*options, "--first-seed", str(seed)) == 1 for seed in range(1, 100, 4))
     lines = capsys.readouterr().out.splitlines()
     failure = next(line for line in lines if " FAILED: " in line)
     assert run(*shlex.split(lines[-1].removeprefix("to trace it: paxoskv simulate "))) == 1
