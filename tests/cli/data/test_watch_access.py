@@ -79,6 +79,18 @@ def test_the_watch_outlives_the_directory_in_which_it_has_started(
     assert (told.code, (tmp_path / "release").exists()) == (0, False), told.err
 
 
+def test_the_watch_starts_in_a_directory_that_is_deleted(
+    call: Call, endpoints: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    Path("password").write_text(PASSWORD)
+    Path("release").mkdir()
+    monkeypatch.chdir("release")
+    (tmp_path / "release").rmdir()
+    monkeypatch.setenv("PAXOSKV_PASSWORD_FILE", "../password")
+    told = call(*WATCH, "--endpoints", endpoints, "--limit", "1", "--exec", 'test -s "$PAXOSKV_PASSWORD_FILE"')
+    assert told.code == 0, told.err
+
+
 async def test_the_command_finds_the_tls_files_in_another_directory(
     call: Call, tmp_path: Path, ports: PortLease
 ) -> None:
