@@ -82,13 +82,20 @@ class Reader:
         self.source.line_orders.clear()
         self.source.unchanged.clear()
 
+    def check_state(self) -> None:
+        """Raise Refusal if the state must not be served (P49). That can change during any wait of a read."""
+        if (distrusted := self._engine.distrusted) is not None:
+            raise Refusal(protocol.UNAVAILABLE, distrusted)
+
     # Single keys of a state that is fresh enough. They need no view, which would add a tenth to the cost of a get.
 
     def get(self, caller: Caller, key: bytes) -> Record | None:
         """Return the record of a key from this node's memory, or None if the key does not exist.
 
-        Raises: Refusal if the caller may not read the key; NoRoom if the node has no memory for so large an answer now.
+        Raises: Refusal if the caller may not read the key, or as `check_state`; NoRoom if the node has no memory for so
+        large an answer now.
         """
+        self.check_state()
         machine = self._machine
         if machine.rights.is_enforced:
             # Permissions cover intervals. This one holds only `key`, because no key sorts between the two bounds.
@@ -179,14 +186,14 @@ class Reader:
 
     def listing(self, caller: Caller, start: bytes, end: bytes) -> Listing:
         """Begin a stale read of the keys of an interval that a caller may see. Raises: Refusal."""
-        if self._engine.distrusted is not None:
-            raise Refusal(protocol.UNAVAILABLE, self._engine.distrusted)
+        self.check_state()
         return Listing(View(self.source, caller), start, end)
 
     async def browse(self, steps: Steps[T]) -> T | None:
         """Run such a read. Return None if users or roles have changed meanwhile: it has to begin again."""
         changes = self._machine.rights.changes
         found = await self.scheduler.page.run(steps)
+        self.check_state()
         return found if self._machine.rights.changes == changes else None
 
 
@@ -260,6 +267,7 @@ class Reading:
             await reader.scheduler.reserve(_BEGIN_S)
             if not (self._is_owed or self._call.is_writable):  # other calls have used up the room meanwhile
                 self.end_turn()
+        reader.check_state()
         if machine.rights.is_enforced and self.view.caller.user_in(machine.rights) is None:
             raise reader.source.denial(self.view.caller, None)  # this node may have lagged when the call arrived
         self.revision = machine.revision
@@ -299,6 +307,7 @@ class Reading:
                 result: T = end.value
                 break
             await self.spend()
+        self._reader.check_state()
         await self.spend()
         return result
 

@@ -4,8 +4,9 @@ import asyncio
 
 import pytest
 
-from paxoskv.etcd import api, methods
+from paxoskv.etcd import api, messages as m, methods
 from paxoskv.etcd.call_context import Context
+from paxoskv.grpc.protobuf import encode
 from paxoskv.kv.history.watch_skippable_revisions import GapSearch
 from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.replies import DENIED
@@ -14,11 +15,15 @@ from paxoskv.net import protocol
 from paxoskv.node import read_view
 from paxoskv.node.api import WriteResult
 from paxoskv.node.keys.watches import Watches
+from paxoskv.node.read_executor import Reading
 from paxoskv.node.replication.engine import LOADING
-from paxoskv.node.request_types import Refusal
+from paxoskv.node.request_types import Caller, Refusal, ShortCall
 from tests.etcd.conftest import error_of
+from tests.etcd.direct import get, ready
 from tests.kv.driver import restored
+from tests.node.live import idle
 from tests.support import eventually
+from tests.virtual_time import on_virtual_time
 
 
 @pytest.fixture
@@ -84,6 +89,43 @@ async def test_only_watches_end_when_the_state_is_wrong(backend, etcd, stalled):
     await compaction
     await etcd(methods.UNLOCK, held.key)
     assert [(await waiter).key] == await etcd.keys(b"job/", b"job0")
+
+
+@pytest.mark.parametrize(
+    ("method", "asked"),
+    [
+        (methods.RANGE, m.RangeRequest(b"k")),
+        (methods.RANGE, m.RangeRequest(b"k", b"l")),
+        (methods.TXN, m.TxnRequest([], [get(b"k")])),
+        (methods.TIME_TO_LIVE, m.LeaseTimeToLiveRequest(7)),
+    ],
+)
+@on_virtual_time
+async def test_a_read_that_waits_for_its_client_is_refused_once_the_state_is_wrong(method, asked):
+    """P49."""
+    node = await ready()
+    await node.put(b"k")
+    call = node.dispatch(method, encode(asked))
+    call.is_writable = False
+    await idle()
+    node.lab.engine.distrust("the state is wrong")
+    call.make_room()
+    assert (await call.news(), call.outcome.split()[0]) == ([], "UNAVAILABLE")
+
+
+@pytest.mark.parametrize("is_of_page", [False, True])
+@on_virtual_time
+async def test_a_read_in_steps_is_refused_if_the_state_turns_out_wrong_between_them(is_of_page):
+    """P49."""
+
+    def steps():
+        yield
+        node.lab.engine.distrust("the state is wrong")
+        return "an answer"
+
+    node = await ready()
+    with Reading(node.api.reader, Caller("a test", None), ShortCall()) as reading, pytest.raises(Refusal):
+        await (node.api.reader.browse if is_of_page else reading.run)(steps())
 
 
 def forget_history(backend, config, monkeypatch, kept_events=1):
