@@ -98,6 +98,7 @@ async def test_only_watches_end_when_the_state_is_wrong(backend, etcd, stalled):
         (methods.RANGE, m.RangeRequest(b"k", b"l")),
         (methods.TXN, m.TxnRequest([], [get(b"k")])),
         (methods.TIME_TO_LIVE, m.LeaseTimeToLiveRequest(7)),
+        (methods.USER_LIST, m.Empty()),
     ],
 )
 @on_virtual_time
@@ -110,7 +111,36 @@ async def test_a_read_that_waits_for_its_client_is_refused_once_the_state_is_wro
     await idle()
     node.lab.engine.distrust("the state is wrong")
     call.make_room()
-    assert (await call.news(), call.outcome.split()[0]) == ([], "UNAVAILABLE")
+    await asyncio.sleep(10)
+    assert (call.responses, call.outcome) == ([], "UNAVAILABLE request timed out")
+
+
+@on_virtual_time
+async def test_no_lock_is_granted_if_the_state_turns_out_wrong_during_its_last_read():
+    """P49."""
+    node = await ready()
+    held = await node(methods.LOCK, b"job")
+    call = await node.begin(methods.LOCK, b"job")
+    regain_quorum = node.lose_quorum()
+    await node(methods.UNLOCK, held.key)
+    call.is_writable = False
+    regain_quorum()
+    await idle()
+    node.lab.engine.distrust("the state is wrong")
+    call.make_room()
+    await asyncio.sleep(10)
+    assert (call.responses, call.outcome) == ([], "UNAVAILABLE request timed out")
+
+
+@on_virtual_time
+async def test_a_read_that_has_waited_for_memory_or_its_turn_is_refused_once_the_state_is_wrong():
+    """P49."""
+    node, caller = await ready(), Caller("a test", None)
+    node.lab.engine.distrust("the state is wrong")
+    with pytest.raises(Refusal):
+        node.api.reader.get(caller, b"k")
+    with Reading(node.api.reader, caller, ShortCall()) as reading, pytest.raises(Refusal):
+        await reading.begin(keys=1)
 
 
 @pytest.mark.parametrize("is_of_page", [False, True])

@@ -123,16 +123,6 @@ def test_a_leader_without_its_quorum_answers_no_read() -> None:
     assert harness.answers.statuses == {1: protocol.UNAVAILABLE}
 
 
-def test_a_read_fails_if_the_state_turns_out_wrong_before_it_is_confirmed() -> None:
-    """P49."""
-    harness = ReadGateHarness(3, leader=2)
-    harness.read(1)
-    harness.lab.end_turn()
-    harness.lab.engine.distrust("the state is wrong")
-    harness.lab.settle()
-    assert (harness.answers.statuses, harness.served) == ({1: protocol.UNAVAILABLE}, 0)
-
-
 def test_without_a_leader_a_read_fails_at_once() -> None:
     harness = ReadGateHarness(3, leader=None)
     harness.read(1)

@@ -63,10 +63,11 @@ class DivergenceHarness:
             self.mesh.receive(int(name.removeprefix("node")), StateDigests(marks, 0))
 
     def answers(self):
-        """What a read and a watch are told."""
+        """What two reads and a watch are told."""
         sink, service = Answers(), serve(self.lab, KvLimits(), lambda *_: False)
         do(service.requests.parse((protocol.GET, 1, protocol.STALE, b"k"), sink))
         do(service.requests.parse((protocol.WATCH, 2, b"", b"", 0, 0), sink))
+        service.reads.read(protocol.STALE, 0, lambda waiter: sink.answer(waiter.number, protocol.OK), sink.waiter(3))
         return sink.statuses
 
 
