@@ -4,11 +4,11 @@ import asyncio
 import errno
 import json
 import sys
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from paxoskv import connect
+from paxoskv import Unavailable, connect
 from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.verification.testbed.links.link_faults import Disturbance
 from tests.paxos.progress import FULL, GOOD, HUNG, Case
@@ -35,7 +35,8 @@ async def living_through(case, root):
 
         async def leads():
             async with connect(cluster.endpoints, timeout_s=30) as kv:
-                await kv.transfer(1)
+                with suppress(Unavailable):  # Node 1 may still be connecting to the leader, so its answer is lost.
+                    await kv.transfer(1)
             return await cluster.wait_for_leader(30) == 1
 
         await eventually(leads, 60, "node 1 leads")
