@@ -40,6 +40,17 @@ def test_the_archives_take_all_files_of_the_project_and_no_others(tmp_path: Path
     assert wheel == {name for name in own if name.startswith(("paxoskv/", "docs/", "deploy/", "README", "CHANGELOG"))}
 
 
+@pytest.mark.parametrize("builder", [SdistBuilder, WheelBuilder])
+def test_a_link_in_an_ignored_folder_does_not_hide_the_package(tmp_path: Path, builder) -> None:
+    for name in ("pyproject.toml", ".gitignore", "README.md", "CHANGELOG.md"):
+        (tmp_path / name).write_text(read(name))
+    (module := tmp_path / "paxoskv/__main__.py").parent.mkdir()
+    module.touch()
+    (tmp_path / "build").mkdir()
+    (tmp_path / "build/link").symlink_to(module.parent)
+    assert str(module) in {file.path for file in builder(str(tmp_path)).recurse_included_files()}
+
+
 def test_the_build_of_the_image_sees_only_what_the_wheel_needs() -> None:
     wheel = tomllib.loads(read("pyproject.toml"))["tool"]["hatch"]["build"]["targets"]["wheel"]
     needed = {"pyproject.toml", "LICENSE", "scripts/build_hook.py", *wheel["force-include"], *wheel["include"]}
