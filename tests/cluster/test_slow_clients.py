@@ -5,7 +5,9 @@ import json
 import random
 import re
 import resource
+import signal
 import socket
+import sys
 import time
 from base64 import b64decode
 from contextlib import ExitStack, asynccontextmanager, suppress
@@ -26,8 +28,10 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.protojson import to_json
 from paxoskv.kv import commands
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
+from paxoskv.launcher.process import THIS
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
+from paxoskv.node.runtime.exits import OUT_OF_MEMORY
 from paxoskv.node.runtime.memory import sizes
 from paxoskv.node.runtime.tls_memory_admission import SPARE_PLACES
 from paxoskv.web.entry_encoding import to_id
@@ -41,6 +45,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.linux]
 VALUE = random.Random(1).randbytes(1_000_000)
 BASE64_BYTES = len(VALUE) * 4 // 3
 PATIENCE_S = 60
+SHED = "disconnects its TLS clients"
 HELLO = frame(protocol.encode(protocol.MAGIC, protocol.PROTOCOL))
 
 
@@ -138,7 +143,7 @@ def certificates(tmp_path_factory):
 @pytest.fixture(params=["plain", "TLS"])
 def serving(request, tmp_path, ports, certificates):
     @asynccontextmanager
-    async def serve(limit_mib=None):
+    async def serve(limit_mib=None, through=()):
         node, context = Node(1, tmp_path / "node", ports.base(1), ""), None
         node.members = f"1={LOOPBACK}:{node.peer_port}"
         node.flags += ["--listen-http", f"{LOOPBACK}:{node.client_port + HTTP_PORT_OFFSET}", "--etcd-api", "on"]
@@ -146,7 +151,7 @@ def serving(request, tmp_path, ports, certificates):
             node.flags += [f"--{name.replace('_', '-')}={file}" for name, file in certificates.settings(1).items()]
             context = certificates.client()
         if limit_mib is not None:
-            node.through = ["/bin/sh", "-c", f'ulimit -d {limit_mib << 10} && exec "$@"', "sh"]
+            node.through = ["/bin/sh", "-c", f'ulimit -d {limit_mib << 10} && exec "$@"', "sh", *through]
         with ExitStack() as stack:
             node.start("--bootstrap")
             try:
@@ -350,6 +355,46 @@ async def test_clients_that_were_admitted_while_idle_can_all_upload_at_once(many
         await asyncio.to_thread(connect_and_then_upload)
         assert (await served.kv.get("small")).value == b"v"
         assert await served.node.stop() == 0
+        assert way is not own or SHED not in served.node.said()
+
+
+GROWING = f"""
+import mmap, pathlib, runpy, signal, sys
+from paxoskv.node.runtime.memory import sizes
+
+def grow(mib):
+    more_bytes = (mib << 20) - sizes(pathlib.Path("/proc/self/status"))["VmData"]
+    taken.append(mmap.mmap(-1, more_bytes, mmap.MAP_PRIVATE))
+
+taken, sys.argv = [], sys.argv[{len(THIS)}:]
+signal.signal(signal.SIGUSR1, lambda *_: grow(151))
+signal.signal(signal.SIGUSR2, lambda *_: grow(290))
+runpy.run_module("paxoskv", run_name="__main__")
+"""
+"""Runs a node that a signal makes use half of 300 MiB, or nearly all."""
+
+
+@pytest.mark.parametrize("serving", ["TLS"], indirect=True)
+@pytest.mark.parametrize("way", [own, *(pytest.param(way, marks=pytest.mark.long) for way in (grpc, gateway))])
+async def test_a_node_disconnects_its_tls_clients_instead_of_exiting_if_that_frees_enough(serving, way):
+    def connect():
+        for _ in range(200):
+            served.read(way, b"small")
+
+    async def takes_data():
+        with suppress(paxoskv.QuotaExceeded):  # the store counts as full until the next measurement
+            return await served.kv.put("after", "the shortage")
+
+    async with serving(limit_mib=300, through=[sys.executable, "-c", GROWING]) as served:
+        served.metric("server_answer_bytes")  # this loads aiohttp, for which the node has kept room so far
+        served.node.send(signal.SIGUSR1)
+        await asyncio.to_thread(connect)
+        served.node.send(signal.SIGUSR2)
+        await served.node.speaks(SHED)
+        await eventually(takes_data, PATIENCE_S)
+        served.node.send(signal.SIGUSR2)
+        assert await served.node.ended() == OUT_OF_MEMORY
+        assert served.node.said().count(SHED) == 1
 
 
 @pytest.mark.long

@@ -10,6 +10,7 @@ import signal
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NoReturn
 
@@ -19,6 +20,7 @@ from paxoskv.node.process.systemd_notify import ServiceManager
 from paxoskv.node.runtime import memory
 from paxoskv.node.runtime.exits import BUG, JOURNAL_FAILED, OK, OUT_OF_MEMORY, USAGE, NodeFailure
 from paxoskv.node.runtime.logs import LogPipe, structured_logs
+from paxoskv.node.runtime.tls_shedding import TlsClients
 from paxoskv.node.server import ExtraPort, serve
 
 log = logging.getLogger(__name__)
@@ -70,9 +72,11 @@ async def _main(config: NodeConfig, logs: LogPipe, extra_ports: Iterable[ExtraPo
 
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, on_signal)
-    guard = asyncio.create_task(_guard_memory(logs), name="memory")
+    limits = memory.limits()
+    tls_clients = TlsClients(lambda: memory.Gauge(limits).spare_bytes())  # a new gauge gives back free pages at once
+    guard = asyncio.create_task(_guard_memory(limits, tls_clients, logs), name="memory")
     try:
-        await serve(_fitted(config), stop, on_loaded, extra_ports)
+        await serve(_fitted(config), stop, on_loaded, extra_ports, on_tls_client=tls_clients.add)
     except MemoryError:
         _exit_now(memory.out_of_memory("an allocation has failed"), logs)
     except NodeFailure as failure:
@@ -96,9 +100,14 @@ def _fitted(config: NodeConfig) -> NodeConfig:
     )
 
 
-async def _guard_memory(logs: LogPipe) -> None:
+async def _guard_memory(limits: list[memory.Limit], tls_clients: TlsClients, logs: LogPipe) -> None:
     """Exit just before the memory runs out, also while the state is loaded. An orderly stop would need more of it."""
-    _exit_now(await memory.exhaustion(memory.limits()), logs)
+    while True:
+        failure = await memory.exhaustion(limits)
+        with suppress(MemoryError):
+            if await tls_clients.shed():
+                continue
+        _exit_now(failure, logs)
 
 
 def _freeze() -> None:
