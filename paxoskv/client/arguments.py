@@ -191,9 +191,9 @@ def to_bounds(what: str, given: Revisions) -> Revisions:
 
 
 def to_limit(given: int) -> int:
-    """Return a limit of keys, 0 for none. Raises: BadRequest, TypeError."""
+    """Check and return a limit of keys. Raises: BadRequest, TypeError."""
     if not 0 <= to_int("limit", given) <= NUMBER_MAX:
-        raise BadRequest(f"the limit is {shown(given)}: it must be a number from 0 (no limit) to 2**63 - 1")
+        raise BadRequest(f"the limit is {shown(given)}: it must be a number from 0 to 2**63 - 1")
     return given
 
 

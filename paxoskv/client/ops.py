@@ -34,6 +34,7 @@ from paxoskv.client.arguments import (
 )
 from paxoskv.client.calls.base import LeaseLike, Text, attachment, lease_id
 from paxoskv.client.outcomes import Deleted, Page, Written
+from paxoskv.client.range_deletions import EmptyDeletion, RangeDeletion
 from paxoskv.client.results import Entry, SortedResult, TxnResult
 from paxoskv.client.steps import Guard, Operation, put_options, range_options, to_compares, to_operations
 from paxoskv.errors import BadRequest, TooLarge
@@ -135,14 +136,21 @@ def delete_range(
     *,
     start: Text | None = None,
     end: Text | None = None,
-    limit: int = 0,
+    limit: int | None = None,
     previous: bool = False,
+    everything: bool = False,
+    with_locks: bool = False,
 ) -> Operation[Deleted]:
     """Remove the keys of a range, like the client's `delete_range`."""
     if prefix is None and start is None and end is None:
-        raise BadRequest('name what to delete: a prefix, start or end; the prefix "" means every key')
+        raise BadRequest('name what to delete: a prefix, start or end. For every key, pass "" and everything=True')
     where = interval(prefix, start, end)
-    return Operation(operations.delete_range(*where, to_limit(limit), bool(previous) * operations.PREVIOUS))
+    if limit is not None and to_limit(limit) == 0:
+        return EmptyDeletion((operations.RANGE, *where, 0, operations.COUNT_ONLY))
+    options = bool(previous) * operations.PREVIOUS
+    deletion: RangeDeletion[Deleted] = RangeDeletion(operations.delete_range(*where, limit or 0, options))
+    deletion.everything, deletion.with_locks = everything, with_locks
+    return deletion
 
 
 def range(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from paxoskv.client.range_deletions import EmptyDeletion
 from paxoskv.client.results import Ballot, Entry, SortedResult, TxnResult
 from paxoskv.client.transport import reply_validation
 from paxoskv.kv import operations
@@ -17,6 +18,9 @@ class Written(NamedTuple):
     written: bool = True
     previous: Entry | None = None
 
+    def __bool__(self) -> bool:
+        return self.written
+
 
 _WRITTEN = Written()
 
@@ -28,6 +32,9 @@ class Deleted(NamedTuple):
     more: bool
     previous: tuple[Entry, ...]
 
+    def __bool__(self) -> bool:
+        return self.deleted > 0
+
 
 class Page(NamedTuple):
     """keys: the number of keys in this result. more: the range has more. entries: in the requested order."""
@@ -35,6 +42,9 @@ class Page(NamedTuple):
     keys: int
     more: bool
     entries: tuple[Entry, ...]
+
+    def __bool__(self) -> bool:
+        return self.keys > 0 or self.more
 
     @property
     def key_count(self) -> int:
@@ -69,6 +79,8 @@ def _result(operation: Operation, raw: Any, scope: bytes, place: Place) -> Any:
             return bool(deleted)
         case operations.DELETE_RANGE, (deleted, more, found, *_):
             return Deleted(deleted, bool(more), reply_validation.entries(found, scope))
+        case operations.RANGE, (keys, *_) if isinstance(operation, EmptyDeletion):
+            return Deleted(0, keys > 0, ())
         case operations.RANGE, (keys, more, found, *_):
             return Page(keys, bool(more), reply_validation.entries(found, scope))
         case operations.RANGE_WITH, (total, more, found, *_):

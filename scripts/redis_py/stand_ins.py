@@ -55,7 +55,7 @@ class Redis:
 
     def flushall(self) -> None:
         """FLUSHALL."""
-        self._kv.delete_range("")
+        self._kv.delete_range("", everything=True)
 
 
 class _AsyncRedis:
@@ -77,7 +77,7 @@ def get_client(_kind: object, request: pytest.FixtureRequest, **_options: object
 def emptied() -> Iterator[paxoskv.sync.Client]:
     """A client of the cluster, which has no keys."""
     with paxoskv.sync.connect(timeout_s=_TIMEOUT_S) as kv:
-        kv.delete_range("")
+        kv.delete_range("", everything=True)
         yield kv
 
 

@@ -144,9 +144,9 @@ async def test_delete_range_deletes_at_once(node: FakeNode) -> None:
         await kv.put_many({"a/1": "v", "a/2": "w", "b": "x"})
         first = await kv.delete_range("a/", limit=1)
         second = await kv.delete_range("a/", previous=True)
-        with pytest.raises(BadRequest, match='the prefix "" means every key'):
+        with pytest.raises(BadRequest, match='For every key, pass "" and everything=True'):
             await kv.delete_range()
-        rest = await kv.delete_range("")
+        rest = await kv.delete_range("", everything=True)
     assert (first.deleted, first.more, first.previous, first.revision) == (1, True, (), 2)
     assert second.previous == (client.Entry(b"a/2", b"w", 1, 1, 1, 0),)
     assert (rest.deleted, node.store.machine.keys) == (1, 0)

@@ -43,6 +43,38 @@ async def test_a_result_is_false_if_nothing_was_changed_or_found(kv: client.Clie
     assert not await kv.count("k")
 
 
+async def test_reads_and_operations_that_find_or_write_nothing_are_false(kv):
+    await kv.put("owner", "ana")
+    for key, is_found in ("none", False), ("owner", True):
+        steps = [ops.put(key, "ben", if_present=True), ops.range(key), ops.range(key, count_only=True)]
+        results = [await kv.get_many([key]), await kv.range(key), await kv.sorted_range(key, by="created")]
+        done = await kv.txn(then=[*steps, ops.sorted_range(key), ops.delete_range(key)])
+        assert done
+        assert [bool(result) for result in (*results, *done.results)] == [is_found] * 8
+    assert not await kv.put_many({})
+
+
+def test_an_empty_page_is_true_if_more_follow():
+    assert client.RangeResult((), client.Continuation(7, b"k"), 7, 7, (1, 1))
+    assert ops.Page(0, True, ())
+
+
+async def test_a_cas_with_the_revision_zero_creates_only_a_missing_key(kv):
+    views = kv, kv.scoped("guarded/").guarded(ops.absent("halt")), kv.scoped("typed/").typed(str)
+    for view in views:
+        created = await view.cas("k", "first", revision=0)
+        refused = await view.cas("k", "second", revision=0)
+        assert (created.succeeded, refused.succeeded, refused.current.modified) == (True, False, created.revision)
+
+
+@in_thread
+def test_the_blocking_client_knows_the_revision_zero_and_false_results(node):
+    with sync.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
+        assert not any([kv.get_many(["k"]), kv.range("k"), kv.sorted_range("k")])
+        assert [bool(kv.cas("k", "v", revision=0, ttl_s=60)) for _ in range(2)] == [True, False]
+        assert not any(kv.txn(then=[ops.put("k", "w", if_absent=True)]).results)
+
+
 async def test_entries_are_found_by_text_and_by_bytes(kv: client.Client) -> None:
     await kv.put("ä", "1")
     entries = (await kv.get_many(["ä", "none"])).entries

@@ -39,7 +39,7 @@ def test_an_example_works_although_the_leader_is_killed_in_its_block(three, monk
     monkeypatch.setattr(getattr(paxoskv.sync, recipe), "__enter__", enter_and_kill)
     three.restore()
     with three.client(timeout_s=PATIENCE_S) as kv:
-        kv.delete_range("")
+        kv.delete_range("", everything=True)
         exec(example.text, {"kv": kv, "paxoskv": paxoskv})
         assert first.locked()
         assert capsys.readouterr().out == (example.output or "")

@@ -53,7 +53,7 @@ def shared() -> Iterator[testing.Cluster]:
 def cluster(shared: testing.Cluster) -> Iterator[testing.AsyncCluster]:
     """The shared nodes, mended after each test and emptied before."""
     with shared.client(timeout_s=PATIENCE_S) as kv:
-        kv.delete_range("")
+        kv.delete_range("", everything=True)
     yield shared.aio
     shared.restore()
 

@@ -73,7 +73,7 @@ kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
 locks = [paxoskv.sync.Lock(kv, f"locks/{number}", ttl_s=600) for number in range(100)]
 for lock in [*locks, kept := paxoskv.sync.Lock(kv, "kept", ttl_s=600)]:
     lock.acquire()
-kv.delete_range("locks/")
+kv.delete_range("locks/", with_locks=True)
 assert all(lock.lost.wait(60) for lock in locks)
 """
 

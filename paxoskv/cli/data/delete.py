@@ -86,7 +86,7 @@ def delete_command(
         return DONE if result.deleted else NOT_MET
     if expect is not None or revision is not None:
         raise click.UsageError("--expect and --revision apply to one key, not to --prefix or --range.")
-    several = perform(client, lambda kv: kv.delete_range(**where, limit=limit or 0, previous=previous))
+    several = perform(client, lambda kv: kv.delete_range(**where, limit=limit, previous=previous, everything=True))
     if several.deleted and not any(where.values()):  # In a script, this is often a variable that was not set.
         what = f"the first {several.deleted} of all keys were" if several.more else "every key was"
         get = command_line("get", revision=several.revision - 1)

@@ -8,6 +8,8 @@ from operator import attrgetter
 from paxoskv.client import ops
 from paxoskv.client.arguments import Interval, Revisions, interval, to_bounds, to_int, to_revision
 from paxoskv.client.calls.base import Calls, Consistency, Text, explained, read_mode, to_limit
+from paxoskv.client.calls.keys import txn_parser
+from paxoskv.client.range_deletions import refuse_slips
 from paxoskv.client.results import (
     Continuation,
     CountOfKeys,
@@ -216,16 +218,28 @@ class RangeCalls(Calls):
         *,
         start: Text | None = None,
         end: Text | None = None,
-        limit: int = 0,
+        limit: int | None = None,
         previous: bool = False,
+        everything: bool = False,
+        with_locks: bool = False,
     ) -> DeleteRangeResult:
         """Remove the keys of a range, or the first `limit` of them, at one revision.
 
         The prefix "config/app" also removes "config/apple". Use `delete` for a single key.
-        A prefix or a bound is required. The prefix "" means every key. previous: return the old entries.
+        A prefix or a bound is required. A limit of 0 removes nothing. previous: return the old entries.
+        everything: allow a range with every key of the store, such as the prefix "" on a client without a scope.
+        with_locks: allow a range with the key of a lock, a claim or the like that this client holds, and then loses.
+        Raises: BadRequest, with nothing removed, for such a range without its option.
         Raises: TooLarge, with nothing removed, if there are too many keys for one write. Set a limit and repeat.
         """
-        operation = ops.delete_range(prefix, start=start, end=end, limit=limit, previous=previous)
+        operation = ops.delete_range(
+            prefix, start=start, end=end, limit=limit, previous=previous, everything=everything, with_locks=with_locks
+        )
+        if limit == 0:
+            txn = ops.txn(then=[operation])
+            _, (*_, done) = await self._write_keys(scoped(txn, self._prefix), txn_parser(txn, self._prefix))
+            return DeleteRangeResult(0, done.of(operation).more, (), done.revision, done.slot, done.ballot)
+        refuse_slips([operation], self._prefix, self._state.held_locks)
         ballot, (_, revision, slot, deleted, more, records, *_) = await self._write_keys(
             scoped(operation, self._prefix)
         )

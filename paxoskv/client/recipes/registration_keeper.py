@@ -154,7 +154,7 @@ class RegistrationKeeper:
             raise
         if update is not None:
             self._on_written(update)
-        leased.hold()
+        leased.hold(is_lock=False)
         leased.log_loss(False)  # The one warning waits for the next attempt, which finds the cause.
 
     async def _update_until_lost(self) -> None:

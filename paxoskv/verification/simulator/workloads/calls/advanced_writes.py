@@ -119,7 +119,7 @@ async def _put_with(context: CallContext) -> None:
 async def _delete_range(context: CallContext) -> None:
     (start, end), limit, previous = _interval(context.rng), context.rng.choice((0, 0, 2)), context.rng.random() < 0.5
     op = context.open(context.judge.attempt("write", b"", b"", raw.delete_range(start, end, limit, int(previous))))
-    deletion = context.client.delete_range(start=start, end=end, limit=limit, previous=previous)
+    deletion = context.client.delete_range(start=start, end=end, limit=limit or None, previous=previous)
     result = await context.settle(op, deletion)
     if result is not None:
         told = result.deleted, int(result.more), records_of(result.previous)

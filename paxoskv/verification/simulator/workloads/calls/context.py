@@ -122,7 +122,7 @@ def as_client_op(operation: raw.Operation) -> client_ops.Operation[Any]:
             return client_ops.incr(key, delta, ttl_s=ttl_ms / 1000)
         case raw.DELETE_RANGE:
             start, end, limit, options = arguments
-            return client_ops.delete_range(start=start, end=end, limit=limit, previous=bool(options))
+            return client_ops.delete_range(start=start, end=end, limit=limit or None, previous=bool(options))
         case raw.RANGE | raw.RANGE_WITH:
             return _range(*arguments[:5])
         case raw.TXN:
