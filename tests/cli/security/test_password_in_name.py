@@ -5,6 +5,7 @@ import pytest
 
 import paxoskv.sync
 import paxoskv.testing
+from paxoskv.client.admin import users
 from paxoskv.net import passwords
 from tests.cli.conftest import feed
 
@@ -52,7 +53,7 @@ def test_the_error_of_the_library_has_no_password(endpoints):
     assert SECRET not in str(caught.value)
 
 
-@pytest.mark.parametrize("line", [f"--user {TYPED} login", f"--user {TYPED} user password", f"user password {TYPED}"])
+@pytest.mark.parametrize("line", [f"--user {TYPED} login", f"--user {TYPED} user password"])
 def test_no_prompt_has_the_password(run, monkeypatch, line):
     prompts = []
     monkeypatch.delenv("PAXOSKV_NEW_PASSWORD")
@@ -70,10 +71,32 @@ def test_a_refused_user_command_says_where_the_password_belongs(run, line):
     assert HINT not in run(f"user {line.format('nobody')}")[1]
 
 
-def test_user_add_warns_of_a_colon_and_such_a_user_works(run, monkeypatch):
-    assert "warning" not in run("user add plain")[1]
+@pytest.mark.parametrize(
+    "line",
+    [
+        "user add {}",
+        "user delete {}",
+        "user grant {} admin",
+        "user revoke {} admin",
+        "user password {}",
+        "user password {} --drop-old",
+        "--user {} user password",
+    ],
+)
+def test_a_password_behind_a_name_is_never_sent_as_a_command(run, monkeypatch, line):
+    sent, govern = [], users.govern
+    monkeypatch.setattr(users, "govern", lambda kv, *actions: sent.append(actions) or govern(kv, *actions))
+    code, text = run(line.format(TYPED))
+    assert (code != 0, sent, SECRET in text + run("user list")[1], HINT in text) == (True, [], False, True)
+    assert run("user add plain")[0] == 0
+    assert len(sent) == 1
+
+
+def test_a_name_with_a_colon_is_created_without_a_password_and_then_works(run, monkeypatch):
     code, text = run("user add system:backup")
-    assert (code, "warning: " in text, HINT in text) == (0, True, True)
+    assert (code, "--no-password" in text) == (1, True)
+    for line in "add {} --no-password", "grant {} admin", "revoke {} admin", "add {}", "password {}":
+        assert run(f"user {line.format('system:backup')}")[0] == 0
     monkeypatch.setenv("PAXOSKV_PASSWORD", "correct-horse")
     assert run("--user system:backup login")[1].startswith("logged in as system:backup,")
     assert run("--user system:backup user password --keep-old")[0] == 0
