@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import pickle
+from copy import deepcopy
 
 import pytest
 
@@ -30,7 +30,7 @@ async def test_a_limit_of_zero_deletes_nothing_and_tells_whether_keys_are_left(k
         result = await view.delete_range(prefix, limit=0, previous=True)
         assert (result.deleted, result.more, result.previous, result.revision) == (0, True, (), written.revision)
         steps = [ops.delete_range(prefix, limit=0), ops.delete_range("none/", limit=0)]
-        done = await view.txn(then=[ops.txn(then=pickle.loads(pickle.dumps(steps)))])
+        done = await view.txn(then=[ops.txn(then=deepcopy(steps))])
         assert done.results[0].results == (ops.Deleted(0, True, ()), ops.Deleted(0, False, ()))
     assert (await kv.delete_range("log/", limit=None)).deleted == 2
 
@@ -57,7 +57,7 @@ async def test_an_empty_prefix_clears_a_scope_and_one_bound_is_enough(kv):
     assert (await kv.scoped("m/").delete_range("")).deleted == 1
     assert (await kv.delete_range(end="b")).deleted == 1
     assert (await kv.delete_range(start="y")).deleted == 1
-    done = await kv.txn(then=[pickle.loads(pickle.dumps(ops.delete_range("", everything=True)))])
+    done = await kv.txn(then=[deepcopy(ops.delete_range("", everything=True))])
     assert done.results[0].deleted == 1
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import shutil
 import sys
 from contextlib import AsyncExitStack
@@ -259,3 +260,23 @@ async def test_a_cluster_with_a_later_token_and_a_certificate_for_each_node_grow
         await founder.put("key", "value")
     async with serve(1, size=2, cluster_token="later"), serve(2, size=2, cluster_token="later"):
         await eventually((replicas.root / "2/joined.json").exists, PATIENCE_S)
+
+
+@dataclasses.dataclass
+class Config:
+    workers: int = 4
+
+
+async def test_a_setting_that_stops_every_replica_is_repaired_by_a_majority_that_does_not_open_it(replicas):
+    await replicas.start(0, 1, 2)
+    await replicas.are_ready()
+    await replicas.kv[0].compact((await replicas.kv[0].put("web/workers", "8o")).revision)
+    with pytest.raises(paxoskv.InvalidValue, match="with `update`, which works without opening the settings"):
+        await paxoskv.Settings(replicas.kv[0], "web/", Config, begin_with_defaults=True).open()
+    await asyncio.gather(*map(replicas.stop, (0, 1, 2)))
+
+    await replicas.start(0, 1)
+    await asyncio.gather(*(paxoskv.Settings(kv, "web/", Config).update(workers=8) for kv in replicas.kv.values()))
+    await replicas.start(2)
+    async with paxoskv.Settings(replicas.kv[2], "web/", Config) as settings:
+        assert (await settings.refreshed(), settings.error) == (Config(8), None)

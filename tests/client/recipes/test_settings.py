@@ -100,12 +100,37 @@ async def test_an_invalid_value_holds_back_only_its_own_change(kv, kind, value, 
 
 @each_kind
 @pytest.mark.parametrize("value", ["many", "11"])
-async def test_a_program_starts_with_the_default_for_an_invalid_value(kv, kind, value):
+async def test_a_new_replica_takes_the_last_good_value_while_the_history_has_it(kv, kind, value):
+    await kv.put_many({"config/name": "kept", "config/low": "2"})
+    mistyped = await kv.put("config/low", value)
+    async with Settings(kv, "config/", kind) as settings:
+        assert (settings.current, settings.error.key) == (kind(name="kept", low=2), b"config/low")
+    await kv.compact(mistyped.revision)
+    with pytest.raises(InvalidValue, match=r"'config/low'.* correct or delete the key"):
+        await Settings(kv, "config/", kind, begin_with_defaults=True).open()
+    assert await Settings(kv, "config/", kind).update(low=3) == kind(name="kept", low=3)
+
+
+@each_kind
+@pytest.mark.parametrize("value", ["many", "11"])
+async def test_a_key_that_never_had_a_good_value_does_not_take_its_default(kv, kind, value):
     await kv.put("config/name", "kept")
     await kv.put("config/low", value)
-    async with Settings(kv, "config/", kind) as settings:
-        assert settings.current == kind(name="kept")
-        assert "low" in str(settings.error)
+    with pytest.raises(InvalidValue, match="The history has no good value") as caught:
+        await Settings(kv, "config/", kind).open()
+    assert caught.value.key == b"config/low"
+
+
+@in_thread
+def test_a_new_blocking_replica_has_the_last_good_value_or_does_not_open(node):
+    with sync.connect(node.endpoint) as kv:
+        kv.put("config/low", "2")
+        mistyped = kv.put("config/low", "3o")
+        with sync.Settings(kv, "config/", Plain) as settings:
+            assert settings.current == Plain(low=2)
+        kv.compact(mistyped.revision)
+        with pytest.raises(InvalidValue, match="config/low"):
+            sync.Settings(kv, "config/", Plain).open()
 
 
 async def test_a_field_without_a_default_needs_a_value(kv):
@@ -237,22 +262,22 @@ async def test_an_update_replaces_a_large_folder_and_spares_unknown_keys(kv):
 
 @each_kind
 @pytest.mark.parametrize("wrong", ["15", "3O"])
-async def test_a_new_replica_refuses_to_start_rather_than_drop_a_valid_key(kv, kind, wrong):
+async def test_a_new_replica_has_the_valid_changes_that_came_after_a_bad_one(kv, kind, wrong):
     """The defaults of `low` and `high` would pass without `low`, which is not at fault."""
     await kv.put_many({"config/low": "20", "config/high": "30"})
     await kv.put("config/high", wrong)
     await kv.put("config/low", "19")
-    with pytest.raises(InvalidValue) as caught:
-        await Settings(kv, "config/", kind).open()
-    assert caught.value.key == b"config/high"
+    async with Settings(kv, "config/", kind) as settings:
+        assert (settings.current, settings.error.key) == (kind(low=19, high=30), b"config/high")
 
 
 @each_kind
-async def test_without_a_history_a_new_replica_leaves_out_the_single_key_that_is_at_fault(kv, kind):
+async def test_without_a_history_a_new_replica_names_the_single_key_that_is_at_fault(kv, kind):
     await kv.put("config/low", "11")
     await kv.compact((await kv.put("config/name", "kept")).revision)
-    async with Settings(kv, "config/", kind) as settings:
-        assert (settings.current, settings.error.key) == (kind(name="kept"), b"config/low")
+    with pytest.raises(InvalidValue) as caught:
+        await Settings(kv, "config/", kind).open()
+    assert caught.value.key == b"config/low"
     await kv.put_many({"config/low": "8", "config/high": "5"})
     await kv.compact((await kv.put("config/name", "kept")).revision)
     with pytest.raises(InvalidValue, match="low is above high"):
@@ -304,6 +329,7 @@ def test_a_blocking_client_runs_the_checks_of_a_class_beside_the_thread_of_lease
         "One", [("field", int, 0)], namespace={"__post_init__": lambda _: loops.append(asyncio._get_running_loop())}
     )
     with sync.connect(node.endpoint) as kv:
+        kv.put("config/field", "2")
         kv.put("config/field", "many")
         with sync.Settings(kv, "config/", kind) as settings:
             assert settings.update(field=1).field == 1
@@ -334,7 +360,7 @@ async def test_only_a_prefix_that_ends_in_a_word_gets_a_slash(kv, prefix, key):
 
 async def test_a_new_replica_replays_the_history_only_up_to_its_own_revision(kv, node):
     """`high` is mended during the replay. Until the replica sees that, it has to blame the key."""
-    await kv.put("config/low", "8")
+    await kv.put_many({"config/low": "8", "config/high": "12"})
     await kv.put("config/high", "5")
     await kv.put("config/low", "7")
     node.plan["watch"] += [hold, hold]
@@ -343,16 +369,16 @@ async def test_a_new_replica_replays_the_history_only_up_to_its_own_revision(kv,
     await kv.put("config/high", "9")
     node.release()
     settings = await opening
-    assert (settings.current, settings.error.key) == (Plain(low=7), b"config/high")
+    assert (settings.current, settings.error.key) == (Plain(low=7, high=12), b"config/high")
     await settings.close()
 
 
 async def test_a_history_that_does_not_arrive_delays_the_start_for_one_timeout(kv, node):
-    await kv.put("config/name", "kept")
+    await kv.put("config/low", "2")
     await kv.put("config/low", "many")
     node.always["watch"] = hold
-    async with asyncio.timeout(kv._timeout_s + 1), Settings(kv, "config/", Plain) as settings:
-        assert settings.current == Plain(name="kept")
+    with pytest.raises(InvalidValue, match="config/low"):
+        await asyncio.wait_for(Settings(kv, "config/", Plain).open(), kv._timeout_s + 1)
 
 
 async def test_settings_that_began_with_defaults_keep_them_if_the_keys_contradict_each_other(kv, node):
@@ -377,8 +403,8 @@ async def test_an_empty_node_is_no_copy_and_a_fault_in_a_copy_is_named(kv, node,
             await settings.open()
         return
     await kv.put("config/low", value)
-    async with settings:
-        assert (settings.revision, "rejects the value of 'config/low'" in str(settings.error)) == (1, True)
+    with pytest.raises(Unavailable, match=r"copy cannot be used: .*rejects the value of 'config/low'"):
+        await Settings(kv.with_timeout(0.2), "config/", Plain, begin_with_defaults=True).open()
 
 
 async def test_faults_and_ignored_keys_are_logged_once_and_only_the_first_are_named(kv, caplog):
@@ -400,13 +426,15 @@ async def test_an_update_returns_although_its_change_does_not_arrive(kv, node):
         assert settings.current == Plain()
 
 
-async def test_an_update_uses_the_values_in_use_only_while_the_settings_are_open(kv):
+async def test_an_update_is_checked_with_the_last_good_values_and_never_with_defaults(kv):
     await kv.put_many({"config/low": "20", "config/high": "30"})
     async with Settings(kv, "config/", Plain) as settings:
         await kv.put("config/high", "many")
         assert await settings.update(low=25) == Plain(low=25, high=30)
-    with pytest.raises(InvalidValue, match="Nothing was written"):
-        await settings.update(low=26)
+    assert await settings.update(low=26) == Plain(low=26, high=30)
+    await kv.compact((await kv.sync()).revision)
+    with pytest.raises(InvalidValue, match=r"'config/high'.*Nothing was written"):
+        await settings.update(low=2)
 
 
 async def test_a_refusal_is_logged_once_and_wakes_a_wait_for_fresh_settings(kv, node, caplog):

@@ -114,17 +114,17 @@ async def start_another(kv, kind, stack, replicas, stored):
         new = await stack.enter_async_context(Settings(kv, "app/", kind))
     except InvalidValue as error:
         assert not is_valid(stored)
-        assert str(oldest.error).startswith(str(error))  # noqa: PT017
+        assert str(oldest.error).startswith(str(error).partition(". The history has no good value")[0])  # noqa: PT017
+        assert await keys_with_values(kv) - oldest._mirror.choice.used.keys()
         return
     replicas[1:] = [*replicas[1:][-2:], new]
     assert str(new.error) == str(oldest.error)
-    running = values_of(oldest.current)
-    for key, value in values_of(new.current).items():
-        if value != stored[key]:
-            assert value == DEFAULTS[key]
-            assert f"'app/{key}'" in str(new.error)
-        if running[key] == stored[key]:
-            assert value == stored[key], "a key that running replicas use is never dropped"
+    assert values_of(new.current) == values_of(oldest.current)
+    assert await keys_with_values(kv) <= new._mirror.choice.used.keys(), "a key with a value has its default"
+
+
+async def keys_with_values(kv):
+    return {entry.key.decode() async for entry in kv.scoped("app/").scan()}
 
 
 async def test_changes_that_need_each_other_arrive_beside_a_bad_one(kv):

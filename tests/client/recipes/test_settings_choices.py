@@ -66,42 +66,31 @@ def test_a_running_replica_holds_back_no_more_than_it_must(history, settings, he
 
 
 def test_a_fault_without_a_single_key_names_the_changes():
-    assert replayed("name=a low=8,high=5")[0].faults == ((None, "wrong, after changes of high, low", ()),)
+    assert replayed("name=a low=8,high=5")[0].faults == ((None, "wrong, after changes of high, low"),)
 
 
 @pytest.mark.parametrize(
-    ("history", "held", "settings", "left_out"),
+    ("history", "held", "blamed"),
     [
-        ("low=8 high=5", {"low": 1, "high": 2}, Config(low=8), {"high": 2}),
-        ("low=8 high=5", {"low": 1}, Config(high=5), {"low": 1}),
-        ("low=8,high=5", {"low": 1, "high": 1}, None, None),
-        ("low=8 high=5", None, None, None),
-        ("workers=0 name=a", {"workers": 1, "name": 2}, Config(name="a"), {"workers": 1}),
-        ("low=x workers=0", {"low": 1, "workers": 2}, Config(), {"low": 1, "workers": 2}),
-        ("low=x name=a", None, Config(name="a"), {"low": 1}),
-        ("low=20 high=x", None, None, None),
-        ("low=x name=a", {"name": 2}, None, None),
+        ("low=8 high=5", {"low": 1, "high": 2}, ["high"]),
+        ("low=8 high=5", {"low": 1}, ["low"]),
+        ("low=8,high=5", {"low": 1, "high": 1}, [None]),
+        ("low=8 high=5", None, [None]),
+        ("workers=0 name=a", {"workers": 1, "name": 2}, ["workers"]),
+        ("workers=0 name=a", None, ["workers"]),
+        ("low=x workers=0", {"low": 1, "workers": 2}, ["low", "workers"]),
+        ("low=x name=a", None, ["low"]),
+        ("low=20 high=x", None, ["high"]),
     ],
 )
-def test_a_new_replica_leaves_out_only_the_keys_that_are_surely_at_fault(history, held, settings, left_out):
+def test_only_the_keys_that_are_surely_at_fault_are_blamed(history, held, blamed):
     _, stored = replayed(history)
-    if settings is None:
-        with pytest.raises(Invalid):
-            last_valid_values.begin(FIELDS, stored, held)
-    else:
-        choice = last_valid_values.begin(FIELDS, stored, held)
-        assert (choice.settings, choice.held, {fault.key for fault in choice.faults}) == (
-            settings,
-            left_out,
-            {*left_out},
-        )
+    assert [fault.key for fault in last_valid_values.blame(FIELDS, stored, held).faults] == blamed
 
 
-def test_an_update_without_a_replica_passes_a_bad_value_but_no_contradiction():
-    assert last_valid_values.update(FIELDS, None, replayed("low=x high=5")[1], {"name": "a"})[1] == Config(
-        high=5, name="a"
-    )
-    _, contradicting = replayed("low=8,high=5")
-    assert last_valid_values.update(FIELDS, None, contradicting, {"high": 9}) == ({"high": b"9"}, Config(low=8, high=9))
+def test_an_update_passes_only_if_it_resolves_a_contradiction():
+    _, stored = replayed("low=8,high=5")
+    mended = last_valid_values.update(FIELDS, stored, {"high": 9}, stored.values)
+    assert mended == ({"high": b"9"}, Config(low=8, high=9))
     with pytest.raises(Invalid, match="wrong"):
-        last_valid_values.update(FIELDS, None, contradicting, {"name": "a"})
+        last_valid_values.update(FIELDS, stored, {"name": "a"}, stored.values)

@@ -181,7 +181,7 @@ def throw(_=None):
 )
 def test_any_error_of_the_class_is_a_fault_with_its_type(kind):
     [fault] = faults(Fields(kind), x__pool="1")
-    assert fault == (None, "KeyError: 'a bug'", ())
+    assert fault == (None, "KeyError: 'a bug'")
 
 
 def test_a_dataclass_is_made_without_its_constructor():

@@ -1,4 +1,4 @@
-"""One bad value harms only itself, and defaults do not change unnoticed."""
+"""A bad value in a table harms no replica, and defaults do not change unnoticed."""
 
 import dataclasses
 import json
@@ -6,10 +6,8 @@ import secrets
 
 import pydantic
 import pytest
-from hypothesis import given, settings as budget, strategies as st
 
 from paxoskv import client
-from paxoskv.client.recipes.settings import last_valid_values
 from paxoskv.client.recipes.settings.fields import Fields
 
 
@@ -61,47 +59,24 @@ def encoded(values):
     return {key: (value if isinstance(value, str) else json.dumps(value)).encode() for key, value in values.items()}
 
 
-def begin(kind, file):
-    values = {f"@json/{name}": json.dumps(value).encode() for name, value in file.items()}
-    return last_valid_values.begin(Fields(kind), last_valid_values.Stored(values, dict.fromkeys(values, 1), 1), None)
-
-
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("layout", [dict, tables, lambda values: {"@json": tables(values)}])
 @pytest.mark.parametrize(
     "bad",
     [{"db/port": "x"}, {"db/port": 22}, {"db/pool/size": 0}, {"db/port": [], "db/pool/spare": "x", "limits/a": "x"}],
 )
-async def test_a_new_replica_loses_only_the_bad_values(kv, kind, layout, bad):
+async def test_a_new_replica_has_the_last_good_values(kv, kind, layout, bad):
     await kv.scoped("web/").put_many(encoded(layout(GOOD)))
     async with client.Settings(kv, "web/", kind) as running:
         before = running.current
         await kv.scoped("web/").put_many(encoded(layout(GOOD | bad)))
         async with client.Settings(kv, "web/", kind) as new:
-            assert new.current == Fields(kind).build(encoded({key: GOOD[key] for key in GOOD.keys() - bad}))
+            assert new.current == before == Fields(kind).build(encoded(GOOD))
             assert all(key.rpartition("/")[2] in str(new.error) for key in bad)
             assert (await running.refreshed(), str(running.error)) == (before, str(new.error))
             assert (await new.update(pools=[{}])).db.host == new.current.db.host == "production"
             await kv.scoped("web/").put_many(encoded(layout(GOOD)))
             assert ((await new.refreshed()).db, new.error) == (before.db, None)
-
-
-@pytest.mark.parametrize("kind", KINDS)
-def test_a_table_in_a_list_loses_only_its_bad_value(kind):
-    pools = begin(kind, {"pools": [{"size": 2}, {"size": "x", "spare": 3}]}).settings.pools
-    assert list(map(dataclasses.astuple, pools)) == [(2, 1), (5, 3)]
-    assert begin(kind, {"pools": [{"size": 2}, "x"]}).settings.pools == ()
-
-
-NAMES = st.sampled_from(["size", "spare", "port", "", "a/b"])
-JSON = st.recursive(st.sampled_from([None, 0, 3, "x", 1.5]), lambda one: st.lists(one) | st.dictionaries(NAMES, one))
-
-
-@budget(max_examples=60, deadline=None)
-@given(st.sampled_from(KINDS), JSON, JSON, JSON)
-def test_no_other_value_costs_the_host(kind, port, pool, more):
-    file = {"db": {"host": "production", "port": port, "pool": pool}, "limits": more, "pools": more}
-    assert begin(kind, file).settings.db.host == "production"
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -242,7 +242,7 @@ WRITTEN = {
 
 
 def written_and_read(fields, **values):
-    writes, _ = last_valid_values.update(fields, None, last_valid_values.Stored({}, {}, 0), values)
+    writes, _ = last_valid_values.update(fields, last_valid_values.Stored({}, {}, 0), values, {})
     return fields.build(writes)
 
 

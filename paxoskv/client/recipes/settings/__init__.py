@@ -3,7 +3,6 @@
 `live` follows the keys and writes them. All other modules are pure:
 
 - `last_valid_values` decides which stored values are in use, and which are held back.
-- `invalid_value_pruning` takes the rejected parts out of a JSON value.
 - `fields` builds the object from keys and values, with `plain` for dataclasses and structs, and `models` for pydantic.
 - `copy_defaults` copies defaults, and `key_layout` has the rules for keys that all writers share.
 - `value_encoding` converts between stored text and JSON values, and `scalar_parsing` knows how people type numbers and

@@ -20,11 +20,10 @@ DEPTH_MAX = 32
 
 
 class Fault(NamedTuple):
-    """key: the one whose value is rejected, or None if a class rejects a combination. part: where in it."""
+    """key: the one whose value is rejected, or None if a class rejects a combination."""
 
     key: str | None
     message: str
-    part: Path = ()
 
 
 class Invalid(Exception):
@@ -166,13 +165,6 @@ class Fields(Generic[T]):
                 return Folder()
             shapes.append(child)
         return self._folder(Folder(), Place((*map(str, path), ""), tuple(shapes)), environment)
-
-    def default_part(self, place: Place, part: Path) -> Any:
-        """Return as JSON what the default of a key's field has in place of one part of the key's value, or MISSING."""
-        with suppress(Exception):  # It has no such part, or none that JSON can express, or its factory fails.
-            default = self._defaults_in((*place.path, *part[:-1]), models.read_environment)[part[-1]]
-            return value_encoding.to_json(default.value, place.shapes[-1].is_pydantic)
-        return MISSING
 
     def _default(self, owner: Shape, path: Path, name: str) -> Any:
         if (field := owner.field(name)) is None:
@@ -334,7 +326,7 @@ def _fault(problem: Problem, keys: Mapping[Path, str], folders: Collection[Path]
     end = next((end for end in ends if path[:end] in keys), 0)
     where = "/".join(map(str, path[end:]))
     message = prose(f"{where}: {problem.message}" if where else problem.message)
-    return Fault(keys.get(path[:end]), message, path[end:] if end else ())
+    return Fault(keys.get(path[:end]), message)
 
 
 def _unknown(shape: Shape, value: Any, path: Path) -> Iterator[Path]:

@@ -7,8 +7,6 @@ from contextlib import suppress
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from paxoskv.client.recipes.settings.fields import Fault, Fields, Invalid
-from paxoskv.client.recipes.settings.invalid_value_pruning import without_faults
-from paxoskv.client.recipes.settings.shapes import Path
 from paxoskv.internal.untrusted_input import prose
 
 T = TypeVar("T")
@@ -65,7 +63,7 @@ def advance(fields: Fields[T], before: Choice[T], stored: Stored) -> Choice[T]:
                 held = {key: revision for key, revision in held.items() if key not in keys}
                 break
     deleted = {key: revision for key, revision in held.items() if key not in stored.values}
-    return Choice(settings, used, held, _blame(fields, stored, held).faults, deleted)
+    return Choice(settings, used, held, blame(fields, stored, held).faults, deleted)
 
 
 def _attempts(held: Mapping[str, int], new: Collection[int], rejected: set[str]) -> Iterator[set[str]]:
@@ -83,102 +81,76 @@ def _attempts(held: Mapping[str, int], new: Collection[int], rejected: set[str])
     yield from (keys for revision, keys in hopeful.items() if revision not in new)
 
 
-def begin(fields: Fields[T], stored: Stored, held: Mapping[str, int] | None) -> Choice[T]:
-    """Return the settings of a new replica, with defaults in place of the values that are at fault.
-
-    held: what running replicas hold back, or None if that is not known. No other key is left out.
-    Raises: Invalid if no single key is at fault for a check that fails, or if the key at fault has no default.
-    """
-    blame = _blame(fields, stored, held)
-    if blame.rest is None:
-        raise Invalid(*blame.faults)
-    return blame.rest._replace(faults=blame.faults)
+def covers(fields: Fields[T], choice: Choice[T], stored: Stored) -> bool:
+    """Whether a choice has a value in place of each stored one, under the same key or another for the same place."""
+    missing = stored.values.keys() - choice.used.keys()
+    if not missing:
+        return True
+    paths = [place.path for key in choice.used if (place := fields.place(key))]
+    reached = {path[:end] for path in paths for end in range(len(path) + 1)}
+    return all(place.path in reached for key in missing if (place := fields.place(key)))
 
 
 def update(
-    fields: Fields[T], choice: Choice[T] | None, stored: Stored, values: Mapping[str, Any]
+    fields: Fields[T], stored: Stored, values: Mapping[str, Any], others: Mapping[str, bytes]
 ) -> tuple[dict[str, bytes | None], T]:
-    """Return the writes for new values, and the settings after them. choice: the writer's, if it follows the keys.
-
-    A bad value that is already stored does not stop a change that is valid with the other values in use.
-    Raises: Invalid, TypeError.
-    """
+    """Return the writes for new values, and the settings that they make with the others. Raises: Invalid, TypeError."""
     writes = fields.change(values, stored.values)
-    try:
-        settings = fields.build(with_writes(stored.values, writes))
-    except Invalid:
-        if choice is None:
-            with suppress(Invalid):
-                choice = begin(fields, stored, None)
-        if choice is None:
-            raise
-        settings = fields.build(with_writes(choice.used, writes))
+    settings = fields.build(with_writes(others, writes))
     fields.check_read_back(values, settings)
     return writes, settings
 
 
-class _Blame(NamedTuple, Generic[T]):
-    """rest: the settings without the keys at fault, if those are valid."""
+def blame(fields: Fields[Any], stored: Stored, held: Mapping[str, int] | None) -> Invalid:
+    """Return the faults of invalid values, with their keys. Running and new replicas both use this, and so agree.
 
-    faults: tuple[Fault, ...]
-    rest: Choice[T] | None
-
-
-def _blame(fields: Fields[T], stored: Stored, held: Mapping[str, int] | None) -> _Blame[T]:
-    """Find the keys at fault. Running and new replicas both use this, so they report the same."""
+    held: what running replicas hold back, or None if that is not known. No other key is blamed.
+    """
     # The newest change need not be the bad one, so without a history no key is more suspect than another.
     suspects = dict.fromkeys(stored.values, 0) if held is None else held
-    faults: dict[tuple[str, Path], Fault] = {}
-    values = stored.values
-    tried: set[tuple[str, bytes | None]] = set()
-    while True:
-        try:
-            return _Blame(tuple(faults.values()), _without(fields.build(values), values, stored))
-        except Invalid as error:
-            invalid = error
-        own = sorted(invalid.keys & suspects.keys())
-        if not own:
-            break
-        for key in own:
-            found = [fault for fault in invalid.faults if fault.key == key]
-            for fault in found:
-                faults.setdefault((key, fault.part), fault)
-            rest = without_faults(fields, values, key, found)
-            # A default may be rejected too.
-            values = with_writes(values, {key: None if (key, rest) in tried else rest})
-            tried.add((key, rest))
-    check = invalid.faults[0]
-    message = check.message if check.key is None else f"{check.key}: {check.message}"
-    if faults and held is None:  # the check may fail only for lack of those values, and the other keys be valid
-        return _Blame(tuple(faults.values()), None)
-    suspects = {key: revision for key, revision in suspects.items() if key in values or key not in stored.values}
-    cures = _cures(fields, values, suspects)
-    if len(cures) == 1:
-        [(key, choice)] = cures.items()
-        return _Blame((*faults.values(), Fault(key, message)), _without(choice.settings, choice.used, stored))
-    only = next(iter(suspects)) if len(suspects) == 1 else None
-    if held and not only:
-        message = prose(f"{message}, after changes of {', '.join(sorted(held))}")
-    return _Blame(tuple(faults.values()) or (Fault(only, message),), None)
+    faults: list[Fault] = []
+    values, first = stored.values, _rejection(fields, stored.values)
+    invalid = first
+    while invalid and (own := invalid.keys & suspects.keys()):
+        faults += [fault for key in sorted(own) for fault in invalid.faults if fault.key == key]
+        values = with_writes(values, dict.fromkeys(own))
+        invalid = _rejection(fields, values)
+    # Without a history, a check may fail only for lack of those values, and the other keys be valid.
+    if invalid and not (faults and held is None):
+        check = invalid.faults[0]
+        message = check.message if check.key is None else f"{check.key}: {check.message}"
+        suspects = {key: revision for key, revision in suspects.items() if key in values or key not in stored.values}
+        if cure := _only_cure(fields, values, suspects):
+            faults.append(Fault(cure, message))
+        elif not faults:
+            only = next(iter(suspects)) if len(suspects) == 1 else None
+            if held and not only:
+                message = prose(f"{message}, after changes of {', '.join(sorted(held))}")
+            faults.append(Fault(only, message))
+    blamed = Invalid(*faults)
+    blamed.__cause__ = first and first.__cause__
+    return blamed
 
 
-def _cures(fields: Fields[T], values: Mapping[str, bytes], suspects: Mapping[str, int]) -> dict[str, Choice[T]]:
-    """Return up to two keys without each of which the values are valid, of the newest revision that has any."""
-    cures: dict[str, Choice[T]] = {}
+def _rejection(fields: Fields[Any], values: Mapping[str, bytes]) -> Invalid | None:
+    try:
+        fields.build(values)
+    except Invalid as invalid:
+        return invalid
+    return None
+
+
+def _only_cure(fields: Fields[Any], values: Mapping[str, bytes], suspects: Mapping[str, int]) -> str | None:
+    """Return the key without which the values are valid, if the newest revision with such a key has only one."""
+    cure = None
     for key in sorted(suspects.keys() & values.keys(), key=suspects.__getitem__, reverse=True):
-        if len(cures) > 1 or (cures and suspects[key] < suspects[next(iter(cures))]):
+        if cure is not None and suspects[key] < suspects[cure]:
             break
-        for rest in dict.fromkeys([without_faults(fields, values, key, [Fault(key, "")]), None]):
-            with suppress(Invalid):
-                used = with_writes(values, {key: rest})
-                cures[key] = Choice(fields.build(used), used, {})
-                break
-    return cures
-
-
-def _without(settings: T, used: Mapping[str, bytes], stored: Stored) -> Choice[T]:
-    held = {key: stored.modified[key] for key, value in stored.values.items() if used.get(key) != value}
-    return Choice(settings, used, held)
+        if _rejection(fields, with_writes(values, {key: None})) is None:
+            if cure is not None:
+                return None
+            cure = key
+    return cure
 
 
 def with_writes(values: Mapping[str, bytes], writes: Mapping[str, bytes | None]) -> dict[str, bytes]:
