@@ -9,7 +9,6 @@ import importlib.util
 import multiprocessing
 import subprocess
 import sys
-import threading
 from concurrent.futures import Future
 from operator import attrgetter
 from types import SimpleNamespace
@@ -53,11 +52,7 @@ OF_OBJECTS = {
     "task._log_destroy_pending": "client/transport/background_tasks.py",
     "future._condition": "client/native_threads.py",
     "process._config": "testing/redirection.py",
-    "future._done_callbacks": "client/inherited_context.py",
 }
-# That module also reads an executor's work item and a closure of asyncio. Its own tests notice if those change.
-if sys.version_info >= (3, 14):
-    OF_OBJECTS["thread._context"] = OF_OBJECTS["loop._thread_id"] = "client/inherited_context.py"
 
 OF_PATCHED_PROGRAMS = {
     "gevent": """
@@ -96,7 +91,6 @@ async def test_an_object_has_the_private_attribute(name):
         loop=loop,
         task=asyncio.current_task(),
         future=Future(),
-        thread=threading.Thread(),
         process=multiprocessing.current_process(),
     )
     owner, _, attribute = name.partition(".")

@@ -169,7 +169,7 @@ def test_a_lock_that_others_refer_to_outlives_its_thread(
     in_a_thread(lock.acquire)
     await_true(lambda: len(node.received("keep_alive")) > 1)
     await_true(lambda: "the lock 'name' is kept" in caplog.text)
-    assert not lock.acquire(blocking=False), "it may have been a thread of a pool, and somebody gives it back"
+    assert not sync.Lock(kv, "name").acquire(blocking=False), "it may have been handed over"
     lock.release()
     with lock:
         assert lock.is_held

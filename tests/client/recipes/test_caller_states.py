@@ -7,7 +7,7 @@ import inspect
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
-from contextvars import Context, copy_context
+from contextvars import Context
 
 import pytest
 
@@ -25,6 +25,9 @@ RECIPES = {
     "election": lambda api, kv: api.Election(kv, "name", ttl_s=600),
     "job": lambda api, kv: api.PeriodicJob(kv, "name", 3600, ttl_s=600),
 }
+EXCLUSIVE = ["lock", "semaphore", "rwlock"]
+FOR_ALL = ["election", "job"]
+REUSED = "asked for more than once.* Create a new object for each use"
 NOTHING = {"is_held": False, "is_lost": True} | dict.fromkeys(["token", "key", "guard", "lost", "left_s"], NotHeld)
 
 
@@ -36,11 +39,11 @@ class World:
         self.kv = kv
         self.stack = stack
 
-    def caller(self, pool=""):
+    def caller(self):
         """Return a function that runs its argument in a new task or thread, always the same one."""
         loop = asyncio.get_running_loop()
         if self.api is sync:
-            thread = ThreadPoolExecutor(1, pool)
+            thread = ThreadPoolExecutor(1)
             self.stack.callback(thread.shutdown, wait=False)
             return lambda *call: loop.run_in_executor(thread, *call)
         calls = asyncio.Queue()
@@ -98,14 +101,58 @@ def ensure(lock):
     return lock.is_held or lock.acquire()
 
 
-async def test_a_caller_that_never_asked_works_for_the_holder(world, lock):
+async def test_a_stranger_sees_nothing_while_the_object_is_free(world, lock):
+    assert await world.caller()(look, lock) == NOTHING | {"is_lost": NotHeld}
+
+
+async def test_a_stranger_uses_and_releases_the_first_acquisition(world, lock):
     me, holder = world.caller(), world.caller()
-    assert await me(look, lock) == NOTHING | {"is_lost": NotHeld}
     await holder(ensure, lock)
-    ours, theirs = await me(look, lock), await holder(look, lock)
-    assert (ours["is_held"], ours["is_lost"], ours["guard"]) == (True, False, theirs["guard"])
+    assert await me(lambda: (lock.is_lost, lock.guard)) == (False, await holder(lambda: lock.guard))
     await me(lock.release)
     assert await me(lock.contenders) == []
+
+
+@pytest.mark.parametrize("lock", EXCLUSIVE, indirect=True)
+async def test_only_the_owner_asks_is_held_or_releases_inside_its_block(world, lock):
+    me, holder = world.caller(), world.caller()
+    await holder(world.enter, lock)
+    with pytest.raises(RuntimeError, match=r"belongs to the (task|thread) .* can ask `is_lost`"):
+        await me(ensure, lock)
+    with pytest.raises(RuntimeError, match=r"belongs to the (task|thread) .* release it inside its block"):
+        await me(lock.release)
+    assert await holder(lambda: lock.is_held)
+    await holder(world.exit, lock)
+
+
+@pytest.mark.parametrize("lock", EXCLUSIVE, indirect=True)
+@pytest.mark.parametrize("second_request", ["of the owner", "of the next holder", "that was refused"])
+async def test_a_stranger_is_refused_once_the_object_has_been_asked_for_again(world, lock, second_request):
+    me, holder, other = world.caller(), world.caller(), world.caller()
+    await holder(lock.acquire)
+    if second_request == "that was refused":
+        assert not await other(lock.acquire, False)
+    else:
+        await holder(lock.release)
+        holder = holder if second_request == "of the owner" else other
+        await holder(lock.acquire)
+    for name in NOTHING:
+        with pytest.raises(RuntimeError, match=REUSED):
+            await me(getattr, lock, name)
+    for call in lock.check, lock.extend, lock.release:
+        with pytest.raises(RuntimeError, match=REUSED):
+            await me(call)
+    await holder(lock.release)
+
+
+@pytest.mark.parametrize("lock", FOR_ALL, indirect=True)
+async def test_an_election_or_a_job_serves_its_whole_process(world, lock):
+    me, holder = world.caller(), world.caller()
+    for _ in range(2):
+        await holder(lock.acquire)
+        assert await me(lambda: (lock.is_held, lock.guard)) == (True, await holder(lambda: lock.guard))
+        await me(lock.release)
+        assert await me(lock.contenders) == []
 
 
 @pytest.mark.parametrize("state", ["refused", "timed out", "refused earlier", "released"])
@@ -134,19 +181,21 @@ async def test_a_caller_without_a_place_cannot_use_that_of_the_holder(world, loc
     await me(lock.check)
 
 
-async def test_a_waiter_does_not_see_the_place_of_the_holder(world, lock, node):
-    me, holder = world.caller(), world.caller()
-    await me(world.api.Lock(world.kv, "unrelated").acquire)
-    helper = await me(copy_context)
-    await holder(lock.acquire)
-    waiting = me(lock.acquire)
-    await eventually(lambda: node.store.machine.leases == 3)
-    assert helper.run(look, lock) == NOTHING
-    with pytest.raises(NotHeld, match="still waiting"):
-        helper.run(lock.check)
-    await holder(lock.release)
-    assert await waiting
-    helper.run(lock.check)
+@pytest.mark.parametrize("recipe", RECIPES.values(), ids=RECIPES)
+async def test_a_waiter_does_not_see_the_place_of_the_holder(node, kv, recipe):
+    """Only a task can look while it waits, because it can leave the wait to another one."""
+    lock = recipe(client, kv)
+    async with AsyncExitStack() as stack:
+        holder = World(client, kv, stack).caller()
+        await holder(lock.acquire)
+        waiting = asyncio.create_task(lock.acquire())
+        await eventually(lambda: node.store.machine.leases == 2)
+        assert look(lock) == NOTHING
+        with pytest.raises(NotHeld, match="still waiting"):
+            lock.check()
+        await holder(lock.release)
+        assert await waiting
+        lock.check()
 
 
 @pytest.mark.parametrize("in_block", [False, True])
@@ -200,6 +249,15 @@ async def test_a_party_that_timed_out_cannot_leave_for_another(world):
     await party(world.exit, barrier)
 
 
+async def test_only_the_owner_leaves_a_barrier_inside_its_block(world):
+    me, party = world.caller(), world.caller()
+    barrier = world.api.Barrier(world.kv, "name", 1, ttl_s=600)
+    await party(world.enter, barrier)
+    with pytest.raises(RuntimeError, match="leave it inside its block"):
+        await me(barrier.leave)
+    await party(world.exit, barrier)
+
+
 async def test_recipes_with_one_user_refuse_a_second_and_stay_held(world, node):
     me, holder = world.caller(), world.caller()
     queue = world.api.Queue(world.kv, "queue")
@@ -210,37 +268,6 @@ async def test_recipes_with_one_user_refuse_a_second_and_stay_held(world, node):
             await me(world.enter, one)
         assert node.store.machine.leases == 1
         await holder(world.exit, one)
-
-
-@pytest.mark.parametrize("world", [sync], indirect=True)
-class TestPools:
-    async def test_a_refused_thread_releases_for_its_pool_only_in_a_later_call(self, world):
-        lock, first, second = sync.Lock(world.kv, "name"), world.caller("pool"), world.caller("pool")
-        await first(lock.acquire)
-        with pytest.raises(NotHeld):
-            await second(lambda: lock.acquire(blocking=False) or lock.release())
-        await second(lock.release)
-        assert await second(lock.acquire, False)
-        await first(lock.release)
-        assert await first(lock.contenders) == []
-
-    async def test_a_refused_caller_can_let_a_pool_wait_for_it(self, world):
-        lock, me, holder = sync.Lock(world.kv, "name"), world.caller(), world.caller()
-        await holder(lock.acquire)
-        assert not await me(lock.acquire, False)
-        await holder(lock.release)
-        await world.caller()(lock.acquire)
-        await me(lock.release)
-        assert await me(lock.contenders) == []
-
-    async def test_a_user_whose_lock_was_lost_does_not_get_the_guard_of_the_next(self, world, kv):
-        lock, pool = sync.Lock(world.kv, "name"), world.caller()
-        await pool(lock.acquire)
-        guard = lock.guard
-        await kv.delete(lock.key)
-        await eventually(lambda: lock.is_lost)
-        await pool(lock.acquire)
-        assert lock.guard == guard
 
 
 @pytest.mark.parametrize("recipe", RECIPES.values(), ids=RECIPES)

@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, MagicMock
 import pytest
 
 from paxoskv import client, sync
-from paxoskv.client import Barrier, Lock, RWLock, Semaphore
+from paxoskv.client import Barrier, Lock, Semaphore
 from paxoskv.client.caller_identity import present_holders
 from paxoskv.errors import GuardFailed, LeaseLost, NotHeld
 from tests.client.fake import FakeNode
@@ -99,7 +99,7 @@ async def test_a_lock_can_be_released_by_another_task(kv: client.Client) -> None
     assert not lock.is_held
 
 
-async def test_a_lock_acquired_through_wait_for_can_be_entered_by_the_caller(kv: client.Client) -> None:
+async def test_a_lock_acquired_through_wait_for_can_be_entered_by_the_caller(node: FakeNode, kv: client.Client) -> None:
     """`wait_for` may let a task of its own do it, which has ended when others want the same lock."""
     lock, may_leave = Lock(kv, "name"), asyncio.Event()
 
@@ -109,7 +109,7 @@ async def test_a_lock_acquired_through_wait_for_can_be_entered_by_the_caller(kv:
             await may_leave.wait()
 
     visiting = [asyncio.create_task(visit()) for _ in range(3)]
-    await eventually(lambda: lock.is_held, PATIENCE_S)
+    await eventually(lambda: node.store.machine.leases == 3, PATIENCE_S)
     may_leave.set()
     await asyncio.wait_for(asyncio.gather(*visiting), PATIENCE_S)
 
@@ -123,27 +123,74 @@ async def test_a_mocked_lock_can_be_awaited() -> None:
 
 
 async def test_a_lock_stays_held_after_the_acquiring_task_ends(kv: client.Client) -> None:
-    """It may have been a mere helper, as `asyncio.wait_for` makes one before Python 3.12."""
-    lock, readers = Lock(kv, "name"), RWLock(kv, "name").read()
+    lock = Lock(kv, "name")
 
     async def acquire() -> None:
         await lock.acquire()
-        await readers.acquire()
-
-    async def visit() -> None:
-        async with lock:
-            pass
 
     await asyncio.create_task(acquire())
-    assert lock.is_held
-    visiting = asyncio.create_task(visit())
-    assert not await lock.acquire(blocking=False)
-    async with readers:
-        pass
+    assert not lock.is_lost
+    assert not await Lock(kv, "name").acquire(blocking=False)
     await lock.release()
-    await asyncio.wait_for(visiting, PATIENCE_S)
+    assert await lock.holder() is None
+
+
+async def test_a_subtask_cannot_skip_acquire_or_end_the_block_of_its_task(kv: client.Client) -> None:
+    async def ensure() -> bool:
+        return lock.is_held or await lock.acquire()
+
+    async with Lock(kv, "name") as lock:
+        with pytest.raises(RuntimeError, match=r"belongs to the task .* can ask `is_lost`"):
+            await asyncio.create_task(ensure())
+        with pytest.raises(RuntimeError, match=r"belongs to the task .* release it inside its block"):
+            await asyncio.create_task(lock.release())
+        assert await kv.txn(compare=[lock.guard])
+
+
+async def test_a_subtask_releases_each_acquisition_for_which_it_was_started(kv: client.Client) -> None:
+    lock = Lock(kv, "name")
+    for _ in range(2):
+        await lock.acquire()
+        await asyncio.shield(lock.release())
+        assert await lock.holder() is None
+
+
+@pytest.mark.parametrize("depth", [0, 1, 2])
+async def test_a_late_subtask_can_neither_use_nor_release_the_next_acquisition(kv: client.Client, depth: int) -> None:
+    """depth: how many tasks below the late one take an unrelated lock, and so become holders themselves."""
+    lock, is_acquired_again = Lock(kv, "name"), asyncio.Event()
+
+    async def work(left: int) -> None:
+        await is_acquired_again.wait()
+        if left:
+            async with Lock(kv, "unrelated"):
+                pass
+            await asyncio.create_task(work(left - 1))
+            return
+        with pytest.raises(RuntimeError, match="asked for more than once"):
+            lock.check()
+        with pytest.raises(RuntimeError, match="asked for more than once"):
+            await lock.release()
+
     async with lock:
-        pass
+        late = asyncio.create_task(work(depth))
+    await lock.acquire()
+    is_acquired_again.set()
+    await late
+    assert await kv.txn(compare=[lock.guard])
+
+
+async def test_subtasks_with_locks_of_their_own_still_work_for_their_task(kv: client.Client) -> None:
+    lock = Lock(kv, "name")
+
+    async def token_seen(depth: int) -> int:
+        async with Lock(kv, "unrelated"):
+            pass
+        return await asyncio.create_task(token_seen(depth - 1)) if depth else lock.token
+
+    for _ in range(2):
+        async with lock:
+            assert await asyncio.create_task(token_seen(2)) == lock.token
 
 
 async def test_subtasks_hold_what_their_task_holds(kv: client.Client, other: client.Client) -> None:
@@ -160,9 +207,8 @@ async def test_subtasks_hold_what_their_task_holds(kv: client.Client, other: cli
         await kv.guarded(lock.guard).put("k", value)
 
     await lock.acquire()
+    assert await asyncio.to_thread(lambda: lock.token) == lock.token
     following = asyncio.create_task(follow())
-    token = lock.token
-    assert await asyncio.gather(asyncio.to_thread(lambda: lock.token)) == [token]
     (lease,) = {entry.lease async for entry in other.scan("") if entry.key == lock.key}
     await other.revoke(lease)
     await asyncio.wait_for(second_is_in.wait(), PATIENCE_S)

@@ -1,20 +1,20 @@
 """A thread does not work for the holder that has started it, even if it inherits that holder's context.
 
-All Pythons must give the same results. CI runs these tests with `-X thread_inherit_context=1` too.
+CI runs these tests with `-X thread_inherit_context=1` too. There, a context counts only on the thread of its holder.
 """
 
 import asyncio
 import threading
-import time
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from contextvars import copy_context
 
 import pytest
+import uvloop
 
 import paxoskv
 from paxoskv import sync
-from paxoskv.client.caller_identity import present_holder
+from paxoskv.client.caller_identity import THREADS_INHERIT, present_holder
 from paxoskv.client.native_threads import in_thread
 from paxoskv.errors import NotHeld
 
@@ -37,6 +37,10 @@ def in_a_task(work):
 
 def through_to_thread(work):
     return asyncio.run(asyncio.to_thread(work))
+
+
+def through_to_thread_of_uvloop(work):
+    return uvloop.run(asyncio.to_thread(work))
 
 
 def through_run_in_executor(work):
@@ -96,7 +100,9 @@ def holding(lock, start, way):
 
 
 @pytest.mark.parametrize("start", [in_a_plain_thread, in_a_pool])
-@pytest.mark.parametrize("way", [directly, in_a_task, through_to_thread, through_run_in_executor])
+@pytest.mark.parametrize(
+    "way", [directly, in_a_task, through_to_thread, through_to_thread_of_uvloop, through_run_in_executor]
+)
 def test_a_refused_caller_cannot_release_the_lock_of_a_thread_that_it_has_started(kv, lock, start, way):
     be_refused(kv, lock)
     with holding(lock, start, way):
@@ -106,51 +112,32 @@ def test_a_refused_caller_cannot_release_the_lock_of_a_thread_that_it_has_starte
         assert not sync.Lock(kv, "name").acquire(blocking=False)
 
 
-def test_a_call_that_begins_before_its_loop_awaits_it_does_not_work_for_the_starter(kv, lock, monkeypatch):
-    add, sleep, is_waiting = Future.add_done_callback, time.sleep, threading.Event()
-
-    def add_late(future, callback):
-        if callback.__module__ == "asyncio.futures":
-            assert is_waiting.wait(60)
-        add(future, callback)
-
-    def work():
-        seen.append(present_holder())
-        is_waiting.set()
-
-    be_refused(kv, lock)
-    seen = []
-    monkeypatch.setattr(Future, "add_done_callback", add_late)
-    monkeypatch.setattr("paxoskv.client.inherited_context._CHAINING_S", 60)
-    monkeypatch.setattr(time, "sleep", lambda time_s: (is_waiting.set(), sleep(time_s)))
-    with in_a_plain_thread(through_to_thread, work):
-        pass
-    assert seen == [None]
-
-
 async def test_a_task_of_a_started_thread_is_not_the_holder_with_the_asyncio_client(node):
     async def rival():
         async with paxoskv.connect(node.endpoint, timeout_s=60) as kv, paxoskv.Lock(kv, "other"):
-            seen.extend([present_holder().before, present_holder().origin()])
+            seen.append(present_holder().before)
 
     seen = []
     async with paxoskv.connect(node.endpoint, timeout_s=60) as kv, paxoskv.Lock(kv, "name"):
         with in_a_plain_thread(asyncio.run, rival()):
             pass
-    assert seen == [None, None]
+    assert seen == [None]
 
 
-def test_a_pool_does_not_keep_working_for_the_request_that_has_started_its_thread(kv, lock):
-    def request():
-        with lock:
-            is_own.append(pool.submit(lambda: lock.token).result() == lock.token)
-
-    is_own = []
+def test_a_pool_does_not_keep_working_for_the_request_that_has_started_its_thread(lock):
     with ThreadPoolExecutor(1) as pool:
-        for _ in range(2):
-            with in_a_plain_thread(request):
-                pass
-    assert is_own == [True, True]
+        with lock:
+            assert pool.submit(lambda: lock.token).result() == lock.token
+        with lock, pytest.raises(RuntimeError, match="asked for more than once"):
+            pool.submit(lambda: lock.token).result()
+
+
+def test_a_thread_that_the_holder_starts_gets_no_guard_from_a_reused_object(lock):
+    """It may have been given work that an earlier holder has left."""
+    with lock:
+        pass
+    with lock, pytest.raises(RuntimeError, match="asked for more than once"), in_a_pool(lambda: lock.guard):
+        pass
 
 
 def test_a_started_thread_releases_for_the_holder_although_its_starter_was_refused(kv, lock):
@@ -169,23 +156,27 @@ def in_a_task_of_our_own_thread(work):
     return asyncio.run(main())
 
 
-@pytest.mark.parametrize(
-    "way", [in_a_task, through_to_thread, with_a_copied_context, in_a_task_of_a_helper, in_a_task_of_our_own_thread]
-)
-def test_code_that_is_passed_the_context_still_works_for_the_holder(lock, way):
+@pytest.mark.parametrize("way", [in_a_task, in_a_task_of_our_own_thread])
+def test_the_tasks_of_the_holder_work_for_it(lock, way):
     def hold():
         with lock:
-            assert way(present_holder) is present_holder() is not None
+            assert way(lambda: lock.token) == lock.token
 
     hold()
     with in_a_pool(hold):
         pass
 
 
-def test_a_call_in_a_pool_with_a_name_like_that_of_asyncio_waits_for_no_loop(lock, monkeypatch):
-    monkeypatch.setattr(time, "sleep", pytest.fail)
-    with lock, ThreadPoolExecutor(1, "asyncio_helpers") as pool:
-        assert pool.submit(copy_context().run, present_holder).result() is present_holder()
+@pytest.mark.parametrize("way", [through_to_thread, with_a_copied_context, in_a_task_of_a_helper])
+def test_a_thread_that_is_passed_the_context_works_for_the_holder_unless_threads_inherit_contexts(lock, way):
+    with lock:
+        assert way(lambda: lock.token) == lock.token
+    with lock:
+        if THREADS_INHERIT:
+            with pytest.raises(RuntimeError, match="asked for more than once"):
+                way(lambda: lock.token)
+        else:
+            assert way(lambda: lock.token) == lock.token
 
 
 @pytest.mark.parametrize("way", [directly, through_to_thread])
