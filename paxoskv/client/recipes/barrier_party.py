@@ -1,4 +1,4 @@
-"""A party of a barrier with `all_must_finish`: it keeps its key through outages, and is counted when it finishes.
+"""A party in a barrier's block that must finish: it keeps its key through outages, and is counted when it finishes.
 
 A lock's holder must stop once its lease may have expired. A party excludes nobody, so only the store decides: the party
 is in its round for as long as its key exists. It never puts that key again, because the others may have seen it gone.
