@@ -17,6 +17,8 @@ _EPOCH = datetime(1970, 1, 1)  # on the wall clock of any zone
 _CRON_LENGTH_MAX = 400
 _YEARS_MAX = 50
 """How far a time is searched for. The 29th of February has each weekday within 40 years."""
+_FIELD_LENGTHS = {"second": 60, "minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
+_GIVE_INTERVAL = "give the seconds of an interval as period_s, or with --once-per"
 _NICKNAMES = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
@@ -116,6 +118,7 @@ class Cron(Schedule):
         except (CronSimError, StopIteration) as error:
             why = str(error).lower() or "no day matches it"
             raise BadRequest(f"{shown(expression)} is no cron expression ({why}): {_advise(words)}") from None
+        _refuse_long_steps(self._expression)
         minute, hour = self._expression.split()[-5:-3]
         self._follows_clocks = minute.startswith("*") or hour.startswith("*")
         self.at(now_s())  # refuses an expression whose times are all skipped
@@ -164,12 +167,24 @@ def _times_of(reading: datetime, zone: tzinfo) -> list[float]:
     return [time_s for time_s in times_s if datetime.fromtimestamp(time_s, zone).replace(tzinfo=None) == reading]
 
 
+def _refuse_long_steps(expression: str) -> None:
+    """Raises: BadRequest for a step such as */90 minutes in a valid expression. Cron would run that every hour."""
+    # The first field is optional, so the fields are paired with their names from the end.
+    for field, (name, length) in zip(reversed(expression.split()), reversed(_FIELD_LENGTHS.items()), strict=False):
+        step = max(map(int, re.findall(r"/(\d+)", field)), default=1)
+        if step > length:
+            raise BadRequest(
+                f"{shown(expression)} would run more often than every {step} {name}s, because a step starts again after"
+                f" the {length} {name}s of its field: {_GIVE_INTERVAL}"
+            )
+
+
 def _advise(words: str) -> str:
     """Return how to write an expression that was refused, which may be in the dialect of another scheduler."""
     if found := re.fullmatch(r"(?:CRON_)?TZ=(\S+) (.+)", words):
         return f"write {shown(found[2])}, and give the zone as timezone={shown(found[1])}, or with --timezone"
     if words.lower().startswith(("@every", "rate(")):
-        return "give the seconds of an interval as period_s, or with --once-per"
+        return _GIVE_INTERVAL
     fields = words.split()
     if len(fields) in (5, 6) and "?" in (fields[-3], fields[-1]):
         return f"write * for ?, as in {shown(words.replace('?', '*'))}. Monday is 1 here, and 2 in Quartz"

@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo, available_timezones
 import pytest
 from hypothesis import given, settings, strategies as st
 
+import paxoskv
 from paxoskv import BadRequest
 from paxoskv.client.recipes.job_schedules import to_schedule
 from paxoskv.kv.job_runs import parse_run
@@ -129,6 +130,48 @@ def test_all_hosts_agree_on_the_periods_whenever_they_look(zone, when):
 def test_a_wrong_schedule_is_refused_with_its_cause(arguments, error, words):
     with pytest.raises(error, match=words):
         to_schedule(*arguments)
+
+
+@pytest.mark.parametrize(
+    ("cron", "unit", "length"),
+    [
+        ("*/{} * * * * *", "seconds", 60),
+        ("*/{} * * * *", "minutes", 60),
+        ("0 5,0-59/{} * * * *", "minutes", 60),
+        ("0 3/{} * * *", "hours", 24),
+        ("0 0 */{} * *", "days", 31),
+        ("0 0 1 jan-dec/{} *", "months", 12),
+        ("0 0 * * */{}", "weekdays", 7),
+    ],
+)
+def test_a_step_may_be_as_long_as_its_field_but_no_longer(cron, unit, length):
+    assert to_schedule(None, cron.format(length), None).name == f"{cron.format(length)} UTC"
+    with pytest.raises(BadRequest, match=f"more often than every {length + 1} {unit}, .* as period_s"):
+        to_schedule(None, cron.format(length + 1), None)
+
+
+@pytest.mark.parametrize("api", [paxoskv, paxoskv.sync], ids=["asyncio", "sync"])
+def test_a_job_with_a_long_step_is_refused_when_it_is_defined(api):
+    kv = api.connect("127.0.0.1:1")
+    with pytest.raises(BadRequest, match="period_s"):
+        api.PeriodicJob(kv, "name", cron="*/90 * * * *")
+    with pytest.raises(BadRequest, match="period_s"):
+        api.Scheduler(kv).job("name", cron="*/90 * * * *")(lambda: None)
+
+
+@pytest.mark.parametrize(
+    ("cron", "days"),
+    [
+        ("0 22 1-7 * sat", [1, 2, 3, 4, 5, 6, 7, 13, 20, 27]),
+        ("0 22 * * sat#1", [6]),
+        ("0 22 */2 * sat", [13, 27]),
+        ("0 22 * * 0", [7, 14, 21, 28]),
+    ],
+)
+def test_either_the_day_or_the_weekday_suffices_unless_one_begins_with_a_star(cron, days):
+    schedule = to_schedule(None, cron, None)
+    march = {day: datetime(2027, 3, day, 22, tzinfo=UTC).timestamp() for day in range(1, 32)}
+    assert [day for day, time_s in march.items() if schedule.at(time_s).start_s == time_s] == days
 
 
 FIELD = st.one_of(st.just("*"), st.sampled_from("1234567"), st.text("0123*/,-#LW", min_size=1, max_size=4))
