@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from paxoskv import LeaseLost, ops, sync
+from paxoskv import BrokenBarrier, LeaseLost, ops, sync
 from paxoskv.client.recipes.election_retry import AT_ONCE_S
 from paxoskv.sync.recipes import Holding
 from scripts.endurance.events import Counted, Done, Due, Held, Met, Owed, Served
@@ -84,7 +84,7 @@ def barrier(worker: Worker) -> None:
                 try:
                     with sync.Barrier(worker.kv, "phase", parties=WORKERS):
                         is_awaited, inside_s = False, time.monotonic()
-                except LeaseLost:  # The others have gone on without this party.
+                except (LeaseLost, BrokenBarrier):  # The round is over, so this party does not repeat it.
                     is_awaited = False
                     raise
                 worker.report(Met(worker.name, f"entry {number}", arrived_s, inside_s))

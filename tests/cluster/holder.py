@@ -4,7 +4,7 @@ It enters the recipe, says `held`, and answers each line that it reads:
 
     state          held or lost, by its own judgement
     write VALUE    writes VALUE under the guard of what it holds; done or refused
-    leave          leaves; left or lost, and ends
+    leave          leaves; left, lost or broken, and ends
 """
 
 from __future__ import annotations
@@ -79,6 +79,8 @@ async def left(held: Any) -> str:
         await held.__aexit__(None, None, None)
     except paxoskv.LeaseLost:
         return "lost"
+    except paxoskv.BrokenBarrier:
+        return "broken"
     return "left"
 
 

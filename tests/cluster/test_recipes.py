@@ -204,7 +204,7 @@ async def test_a_barrier_does_not_wait_for_the_dead(
         await barrier.leave(PATIENCE_S)
         if disturb is Holder.pause:
             holder.resume()
-            assert await holder.asked("leave") == "lost"
+            assert await holder.asked("leave") == "broken"
 
 
 @pytest.mark.parametrize("disturb", [Holder.kill, Holder.pause])

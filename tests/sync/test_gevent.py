@@ -126,7 +126,7 @@ def test_locks_outlive_their_greenlets_and_do_not_pass_to_a_refused_caller(node,
         pytest.skip(f"{module} is not installed")
     command = [sys.executable, "-W", "ignore", "-c", start + ENDED_GREENLET, node.endpoint]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    assert (done.returncode, done.stdout) == (0, "False True 1 1\n"), done.stderr
+    assert (done.returncode, done.stdout) == (0, "False False 1 1\n"), done.stderr
     assert "no longer renewed" not in done.stderr
     assert "is_alive" not in done.stderr
 

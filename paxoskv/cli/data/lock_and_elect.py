@@ -332,6 +332,7 @@ async def _report_wait(kv: Client, holding: Holding, name: str) -> None:
     while True:
         await asyncio.sleep(LONG_WAIT_S)
         with suppress(PaxoskvError):  # the wait itself reports an outage
-            if others := await describe_holders(kv, name, kinds, but=holding.key if holding.is_held else None):
+            own_key = next((place.key for place in holding._holders.held), None)  # Only its owner may ask `is_held`.
+            if others := await describe_holders(kv, name, kinds, but=own_key):
                 print_message(f"waiting for {name!r}, which is held by: {'; '.join(others)}")
                 return

@@ -65,6 +65,7 @@ async def test_a_schedule_runs_each_period_once_and_outlasts_a_failure(spawn, tm
     ("options", "words"),
     [
         (["--cron", "61 * * * *"], "bad minute"),
+        (["--cron", "*/90 * * * *"], "as period_s, or with --once-per"),
         (["--cron", ""], "no cron expression"),
         (["--cron", "@daily", "--timezone", "CEST"], "no time zone 'CEST'"),
         (["--cron", "@daily", "--once-per", "60"], "only one of"),
