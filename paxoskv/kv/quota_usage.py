@@ -24,7 +24,7 @@ GROUP_BYTES = 280
 LEASE_BYTES = 280
 ORIGIN_BYTES = 150
 """For each lease that names its process, besides the name of the host."""
-SESSION_BYTES = 380
+SESSION_BYTES = 480
 REPLY_BYTES = 160
 """Each reference to a long key or value takes twice as much again."""
 OWNER_BYTES = 200
