@@ -3,9 +3,9 @@
 A command is the msgpack array `[op, session, seq, acked, field, ...]`; `paxoskv.kv.command_schema` describes the
 fields.
 
-session: the id from `open_session`. seq: the client's number of the write in its session, from 1, the same on
-every retry. acked: the client settled all its writes up to this number, so their replies may be forgotten (P25).
-All three are 0 in a command that has no session.
+session: the id from `open_session`. seq: the client's number of the write in its session, the same on every retry.
+Numbers grow by steps of any size. acked: the client settled all its writes up to this number, so their replies may be
+forgotten (P25). All three are 0 in a command that has no session.
 
 A batch is `[BATCH_FORMAT, elapsed_ms, [command, ...]]`, its commands opaque bytes; b"" is the no-op. One with commands
 that not every version knows is `[NEWER_FORMAT, elapsed_ms, [command, ...], [feature, ...]]`, and lists their features.

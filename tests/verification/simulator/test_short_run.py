@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv.client.transport.session import Session
+from paxoskv.client.transport import session_numbers
+from paxoskv.client.transport.session_numbers import STEP_BYTES, Session
 from paxoskv.node.peers.mirror import Mirror
 from paxoskv.storage import checkpoints, journal
 from paxoskv.storage.checkpoint_framing import Checksum
@@ -22,15 +23,19 @@ def test_nothing_is_broken_by_any_fault_and_faults_happen() -> None:
     assert len([mark for mark in MARKS if totals.marks[mark]]) > 30
 
 
-def test_clients_skip_numbers_after_a_change_of_connection(monkeypatch) -> None:
-    """P25. The checks of a run then cover that path."""
-    skips = []
-    monkeypatch.setattr(Session, "skip", lambda session, skip=Session.skip: skips.append(skip(session)))
-    for seed in range(3, 20):
+def test_clients_move_to_new_sessions_among_faults(monkeypatch) -> None:
+    """P25. A session has numbers for about four writes here, so that the checks of a run cover that path."""
+    retired, left_retired = set(), Session.left_retired
+
+    def noted(session):
+        retired.add(session)
+        return left_retired(session)
+
+    monkeypatch.setattr(session_numbers, "EXHAUSTED_ABOVE", 2 * 256**STEP_BYTES)
+    monkeypatch.setattr(Session, "left_retired", noted)
+    for seed in range(3, 6):
         assert run_plan(draw(seed, 3, ("reset", "kill"))).passed
-        if skips:
-            return
-    raise AssertionError("no client has skipped numbers")
+    assert len(retired) > 10
 
 
 def test_simulated_nodes_write_votes_and_checkpoints_with_xxh64(monkeypatch) -> None:
