@@ -12,6 +12,7 @@ from paxoskv.client.client import connect
 from paxoskv.errors import BadRequest, DiskFull, TooLarge
 from paxoskv.net import protocol
 from tests.client.fake import BALLOT, FakeNode, raw, refuse
+from tests.client.transport.numbering import draw_steps
 
 pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
@@ -175,11 +176,12 @@ async def test_wrong_arguments_of_a_range(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize(("size", "numbers"), [(2 << 20, (1, 0)), ((2 << 20) - 14, (2, 1))])
-async def test_value_that_no_frame_can_hold_is_too_large(node: FakeNode, size, numbers) -> None:
+async def test_value_that_no_frame_can_hold_is_too_large(node: FakeNode, monkeypatch, size, numbers) -> None:
     """A frame beyond the cap would cost the connection (P32); its number must not block the session's `acked`.
 
     The first write is refused before it gets a number. The second is too large only with the header of its request.
     """
+    draw_steps(monkeypatch)
     async with client.connect(node.endpoint) as kv:
         with pytest.raises(TooLarge, match="at most 1572864 are allowed in a value, 4096 in a key") as told:
             await kv.put("k", bytes(size))
