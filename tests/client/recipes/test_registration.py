@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from copy import copy
 from random import Random
 
 import pytest
@@ -255,3 +256,9 @@ async def test_leaving_raises_nothing_if_the_client_was_closed_between_two_listi
         await eventually(lambda: node.held, PATIENCE_S)
         await kv.close()
     assert await values(other) == []
+
+
+async def test_copies_of_a_process_that_enter_one_registration_are_each_listed(kv):
+    registration = Registration(kv, "web", "address")
+    async with copy(registration), copy(registration):
+        assert await values(kv) == [b"address", b"address"]
