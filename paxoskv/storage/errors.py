@@ -35,6 +35,10 @@ class JournalCorrupt(StorageError):
     """The journal has lost or changed a promise or a vote. The node must not vote again (P3, P5)."""
 
 
+class CommitsLost(JournalCorrupt):
+    """The journal lacks a commit that was durable (P86)."""
+
+
 class VoteDamaged(StorageError):
     """The row of a chosen slot was intact at startup but is now unreadable. It must be rewritten (P5).
 

@@ -23,6 +23,7 @@ from paxoskv.storage.records import (
     Row,
     RowChecksums,
     VoteRecord,
+    claimed_seq,
     decode_compaction,
     decode_promise,
     decode_vote,
@@ -38,6 +39,7 @@ from paxoskv.storage.startup_checks import (
     find_leftovers,
     has_lost_log,
 )
+from paxoskv.storage.vote_scan import latest_seq
 
 BLANK_MAX = 4096
 """Reading stops after this many consecutive unreadable slots, because SQLite cannot determine the last slot."""
@@ -106,6 +108,8 @@ class SalvagedJournal:
         compaction = self._meta("compaction", decode_compaction)
         self.promised: Ballot = promise.ballot if promise else NO_BALLOT
         self.compacted_slot: Slot | None = compaction.slot if compaction else None
+        self._intact_seq = max(record.seq if record else 0 for record in (promise, compaction))
+        self._claimed_seqs: set[int] = set()
 
     def __enter__(self) -> Self:
         return self
@@ -117,7 +121,17 @@ class SalvagedJournal:
         """Yield (slot, vote) for the rows above `after`, in order. The vote is None if it cannot be read."""
         with suppress(NoEnd):
             for slot, row in rows_after(self._connection, after):
-                yield slot, decode_vote(self._seal, row) if row else None
+                record = decode_vote(self._seal, row) if row else None
+                if record:
+                    self._intact_seq = max(self._intact_seq, record.seq)
+                elif row:
+                    self._claimed_seqs.add(claimed_seq(row))
+                yield slot, record
+
+    @property
+    def seq(self) -> int:
+        """The sequence number at which the journal ends, once `votes` has yielded every row."""
+        return latest_seq(self._intact_seq, self._claimed_seqs)
 
     def _meta(self, name: str, decode: Callable[[RowChecksums, Row], _Record | None]) -> _Record | None:
         try:

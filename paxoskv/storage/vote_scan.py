@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from paxoskv.paxos.ballot import Ballot, Slot, Vote
@@ -35,6 +35,11 @@ class Recovered:
     seq: int
     open_votes: dict[Slot, Vote]
     faulty: tuple[Slot, ...]
+
+    @property
+    def gapless_slot(self) -> Slot:
+        """The highest slot up to which every slot is trimmed, has a vote, or is known to be faulty."""
+        return end_of_run(self.known_slot, {*self.open_votes, *self.faulty})
 
     def has_chosen_votes(self, slot: Slot, promised: Ballot) -> bool:
         """Whether the journal has an intact vote with the chosen value for every slot that a checkpoint covers.
@@ -142,7 +147,7 @@ class Scan:
             known_slot=self._commit,
             compacted_slot=self._compacted,
             highest_slot=max(self._highest, self._commit),
-            seq=self._latest_seq(),
+            seq=latest_seq(self._seq, self._claims),
             open_votes=self._open,
             faulty=faulty,
         )
@@ -157,12 +162,20 @@ class Scan:
             if first <= self._commit:
                 yield from range(first, last + 1)
 
-    def _latest_seq(self) -> int:
-        """Return the latest sequence number. Damaged rows count, or this node might look rolled back (P4)."""
-        return max([self._seq, *(claim for claim in self._claims if claim - self._seq <= SEQ_AHEAD_MAX)])
-
     def _advance(self, commit_slot: Slot) -> None:
         """Advance the commit slot. Rows arrive in order, so the newly chosen votes are the first open ones."""
         self._commit = commit_slot
         while self._open and (first := next(iter(self._open))) <= commit_slot:
             del self._open[first]
+
+
+def end_of_run(slot: Slot, slots: Container[Slot]) -> Slot:
+    """Return the last of the `slots` that follow `slot` without a gap, or `slot` if the next one is not among them."""
+    while slot + 1 in slots:
+        slot += 1
+    return slot
+
+
+def latest_seq(intact_seq: int, claims: Iterable[int]) -> int:
+    """Return a journal's sequence number. What damaged rows claim counts, or it might look rolled back (P4, P86)."""
+    return max([intact_seq, *(claim for claim in claims if claim - intact_seq <= SEQ_AHEAD_MAX)])

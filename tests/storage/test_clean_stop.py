@@ -17,6 +17,7 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import NOTES
 from paxoskv.storage.sqlite_wal_check import Cycle
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, find_leftovers
+from paxoskv.storage.witness import WITNESS_NAME
 from paxoskv.verification.verifier.exhaustive.power_failure import read_files, torn, write_files
 from tests.storage.journals import (
     B2,
@@ -125,7 +126,7 @@ async def test_a_stop_gives_the_journal_a_time_that_no_earlier_copy_has(source, 
     stopped_s = path.stat().st_mtime
     assert int(max(before_s, earlier_s)) + 1 <= stopped_s <= max(time.time(), earlier_s) + 1
     await journal.close()
-    assert path.stat().st_mtime == stopped_s
+    assert path.stat().st_mtime == (source / WITNESS_NAME).stat().st_mtime == stopped_s
 
 
 async def test_a_stop_succeeds_if_the_time_cannot_be_set(source, monkeypatch, caplog):

@@ -68,5 +68,4 @@ async def test_no_flipped_byte_goes_unnoticed(root: Path, how: str) -> None:
     assert outcomes[Outcome.HARMLESS] > 0
     if how == "stopped":
         assert outcomes[Outcome.REPAIRED] > 0
-    else:
-        assert outcomes[Outcome.DISOWNED] > 0, "the last transaction of a log cannot be told from a torn one"
+    assert outcomes[Outcome.DISOWNED] == 0, "a node needs no peer to notice that it has lost a commit (P86)"

@@ -16,6 +16,7 @@ from paxoskv.storage.journal import Journal
 from paxoskv.storage.salvage import SalvagedJournal
 from paxoskv.storage.sqlite_wal_check import FRAME_HEADER_BYTES, HEADER_BYTES
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, PAGE_BYTES, WAL_NAME, mark_open
+from paxoskv.storage.witness import WITNESS_NAME
 from tests.storage.journals import CLUSTER, NODE, opened, opened_by_0_8, salvaged, slots_in, vote, written
 
 pytestmark = pytest.mark.core
@@ -294,9 +295,11 @@ async def test_a_tool_that_drops_commits_behind_a_damaged_frame_is_found_out(kil
 async def test_a_transaction_that_the_kill_has_cut_off_does_not_count(tmp_path):
     async with opened(tmp_path / "live") as journal:
         await journal.write([vote(1)])
+        witness = (tmp_path / "live" / WITNESS_NAME).read_bytes()
         await journal.write([vote(2, bytes(5 * PAGE_BYTES))])
         killed = as_killed(tmp_path / "live", tmp_path / "killed")
     os.truncate(killed / WAL_NAME, (killed / WAL_NAME).stat().st_size - 100)
+    (killed / WITNESS_NAME).write_bytes(witness)  # It is written only after a whole commit.
     look(killed)
     assert await slots_in(killed) == {1}
 

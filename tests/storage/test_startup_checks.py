@@ -14,6 +14,7 @@ from paxoskv.storage import bad_sectors
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.sqlite_wal_check import FRAME_HEADER_BYTES, HEADER_BYTES, check_wal
+from paxoskv.storage.witness import WITNESS_NAME, encode_witness, read_witness
 from tests.storage.journals import CLUSTER, NODE, opened, salvaged, slots_in, vote, written
 
 pytestmark = pytest.mark.core
@@ -89,8 +90,9 @@ async def test_a_damaged_header_is_refused(crashed: Path, offset: int) -> None:
 
 
 async def test_a_half_written_last_transaction_is_dropped(crashed: Path) -> None:
-    """Power was lost in the middle of it, so it was never acknowledged."""
-    frames = _frames(crashed)
+    """Power was lost in the middle of it, so it was never acknowledged, and never reached the witness."""
+    frames, last = _frames(crashed), read_witness(crashed)
+    (crashed / WITNESS_NAME).write_bytes(encode_witness(last._replace(seq=last.seq - 1, gapless_slot=7)))
     for name in ("journal.db-wal", "journal.open"):  # outside a copy, they are one file
         os.truncate(crashed / name, min(HEADER_BYTES + frames * FRAME_BYTES - 100, (crashed / name).stat().st_size))
     async with opened(crashed) as journal:
@@ -134,7 +136,7 @@ async def test_after_an_orderly_end_no_log_is_missed(tmp_path: Path) -> None:
     for slot in range(1, 4):
         async with opened(tmp_path) as journal:
             await journal.write([vote(slot)])
-        assert os.listdir(tmp_path) == ["journal.db"]
+        assert sorted(os.listdir(tmp_path)) == ["journal.db", "journal.seq"]
 
 
 async def test_a_start_that_fails_after_a_crash_can_be_repeated(crashed: Path) -> None:
