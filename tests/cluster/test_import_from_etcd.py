@@ -131,6 +131,17 @@ async def test_the_revision_ends_above_that_of_etcd(start_etcd, target, kv, monk
             assert (await stream.receive()).compact_revision > last
 
 
+async def test_an_empty_etcd_fails_and_deletes_nothing_unless_it_is_allowed(start_etcd, target, kv):
+    etcd = await start_etcd()
+    await kv.put("ours", "1")
+    for flags in ("--once",), ("--delete",):
+        async with importing(etcd.addresses, target.listen_client, *flags) as process:
+            assert (await result_of(process, 1))["code"] == "empty_input"
+    assert await kv.get("ours")
+    await copy(etcd.addresses, target, "--delete", "--allow-empty")
+    assert not await kv.get("ours")
+
+
 async def test_a_copy_and_what_running_it_again_does(start_etcd, target, kv):
     etcd = await start_etcd()
     assert (await copy(etcd.addresses, target))["keys"] == 0

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import json
 import math
 import re
 import time
@@ -48,12 +50,13 @@ _KNOWN: Final = {
 _PLAIN_REDIS: Final = {"type": ("string",), "encoding": ("string", "raw", "embstr", "int"), "db": NOTHING}
 """The fields of a Redis dump, with the contents that describe a plain key of its first database."""
 
+BESIDE_LISTS: Final = frozenset({"header", "count", "total", "more", "revision", "slot", "age_s"})
+"""The fields beside the list of entries in the output of `range -o json` and of etcdctl."""
 
-def conversion(program: str, *, overwrite: bool = False) -> str:
+
+def conversion(program: str) -> str:
     """Return the command that converts FILE with a program for jq, and imports the result."""
-    return advice(
-        "`{} | {}`", command_line("jq", program, "FILE"), command_line("paxoskv import", "-", overwrite=overwrite)
-    )
+    return advice("`{} | {}`", command_line("jq", program, "FILE"), command_line("paxoskv import", "-"))
 
 
 def formats_of(document: Mapping[str, Any]) -> list[str]:
@@ -97,42 +100,97 @@ def may_be_damaged(entry: Mapping[str, Any]) -> bool:
     return any(isinstance(text := entry.get(name), str) and _REPLACED_BYTE.search(text) for name in ("key", "value"))
 
 
-_BASE64_LINES: Final = re.compile(r"[A-Za-z0-9+/\r\n]+=?=?\r?\n?")
-ENCODED_DUMP_REMEDY: Final = advice(
-    "use {}", conversion(r'.value_base64 = (.value | gsub("\\s"; "")) | del(.value)', overwrite=True)
+_EACH_ENTRY: Final = 'if type == "array" then .[] else . end | '
+_DECODED: Final = r'if .type == "string" then .value_base64 = (.value | gsub("\\s"; "")) | del(.value) else . end'
+_UNDAMAGED: Final = r'select(tojson | contains("\ufffd") | not)'
+
+ONLY_STRINGS: Final = advice(
+    ". Only the strings of Redis can be imported. To leave out the other keys, use {}",
+    conversion(_EACH_ENTRY + 'select(.type == "string")'),
 )
 
 
-def is_encoded_dump(entry: Mapping[str, Any]) -> bool:
-    """Whether an entry seems to be from `redis-dump --base64`, whose "size" is that of the value before encoding."""
-    if entry.get("type") == "string" and isinstance(value := entry.get("value"), str):
-        with suppress(ValueError):
-            return 0 < _number("size", entry.get("size")) <= len(value) * 3 / 4 and bool(_BASE64_LINES.fullmatch(value))
-    return False
+def describe_unfaithful_entry(entry: Mapping[str, Any]) -> str | None:
+    """Identify a string in a dump of Redis that differs from what Redis held, and say what to do. Or return None.
+
+    Only an entry with the fields of such a dump counts, because any other text may look the same by chance.
+    """
+    value = entry.get("value")
+    if (
+        entry.get("type") != "string"
+        or not isinstance(value, str)
+        or entry.keys().isdisjoint(("db", "size", "encoding"))
+    ):
+        return None
+    size = str(entry.get("size")).removesuffix(".0")  # a number or a string
+    if entry.get("encoding") == "base64" or size in map(str, _decoded_sizes(value)):
+        return advice(
+            "is in base64, as `redis-dump --base64` writes it. To import the original bytes, use {}",
+            conversion(_EACH_ENTRY + _DECODED),
+        )
+    # U+FFFD takes three bytes in place of one, so a value that has the stated size is the original.
+    is_value_damaged = "\ufffd" in value and size != str(len(value.encode(errors="surrogatepass")))
+    if is_value_damaged or "\ufffd" in str(entry.get("key")):
+        return advice(
+            "has U+FFFD, which `rdb -c json` writes in place of bytes that are not UTF-8. To keep those bytes, use the"
+            " loop in `paxoskv docs export`. To leave out the damaged keys, use {}",
+            conversion(_EACH_ENTRY + _UNDAMAGED),
+        )
+    return None
+
+
+def _decoded_sizes(text: str) -> tuple[int, ...]:
+    """Return the numbers of bytes and of characters that lines of base64 stand for, or nothing for any other text."""
+    try:
+        decoded = base64.b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
+    except ValueError:
+        return ()
+    return (len(decoded), len(decoded.decode(errors="surrogateescape"))) if decoded else ()
 
 
 _REDIS_TYPES: Final = ("string", "list", "set", "zset", "hash")
 _REDIS_TO_LINES: Final = 'to_entries[] | {key} + .value | select(.type == "string") | del(select(.ttl < 0).expireat)'
-"""The tool can give a permanent key a negative "ttl" and a past "expireat", for which --keep-ttl would skip the key."""
+"""The tool can give a permanent key a negative "ttl" and a past "expireat", for which an import would skip the key."""
 _ZNODES_TO_LINES: Final = 'to_entries[] | {key, value_base64: (.value.content // "")}'
 """The content of a znode without data is null."""
 
 
-def describe_nested_dump(document: Mapping[str, Any]) -> str | None:
+def _name_of_nested_dump(document: Mapping[str, Any]) -> str | None:
     """Identify a dump that maps each key to an object, as settings may, and say how to convert it. Or return None."""
     if not document or not all(isinstance(entry, dict) for entry in document.values()):
         return None
     if all(one.keys() - _EXPIRIES == {"type", "value"} and one["type"] in _REDIS_TYPES for one in document.values()):
-        return advice(
-            "looks like a dump of redis-dump-load. To import its strings as keys, use {}", conversion(_REDIS_TO_LINES)
-        )
+        return advice("a dump of redis-dump-load. To import its strings as keys, use {}", conversion(_REDIS_TO_LINES))
     if all(path.startswith("/") and one.keys() == {"content", "acls"} for path, one in document.items()):
         return advice(
-            "looks like zk-shell's dump of ZooKeeper, whose data is base64. To import each znode as one key, without"
-            " its ACLs, use {}",
+            "zk-shell's dump of ZooKeeper, whose data is base64. To import each znode as one key, without its ACLs,"
+            " use {}",
             conversion(_ZNODES_TO_LINES),
         )
     return None
+
+
+def _name_of_wrapped_list(document: Mapping[str, Any]) -> str | None:
+    """Identify a list of keys and values under a name that no export has, and say how to unwrap it. Or return None.
+
+    Beside other settings, such a list is a setting itself.
+    """
+    names = document.keys() - BESIDE_LISTS
+    if len(names) != 1 or names <= {"entries", "kvs"}:
+        return None
+    (name,) = names
+    entries = document[name]
+    if not (isinstance(entries, list) and entries and all(map(_has_key_and_value, entries))):
+        return None
+    program = f".[{json.dumps(name)}]"
+    # The list stays whole, because one entry may show the format of all. Only Consul's may keep its capitals.
+    if not all("key" in entry or formats_of(entry) for entry in entries):
+        program += " | map(with_entries(.key |= ascii_downcase))"
+    return advice("a list of keys and values under {}. To import each key, use {}", shown(name), conversion(program))
+
+
+def _has_key_and_value(entry: Any) -> bool:
+    return isinstance(entry, dict) and {"key", "value"} <= {name.lower().removesuffix("_base64") for name in entry}
 
 
 def ttl_of(entry: Mapping[str, Any]) -> float | None:
@@ -167,17 +225,23 @@ def _number(name: str, content: Any) -> float:
 
 
 _V2_MARKS: Final = frozenset({"modifiedIndex", "createdIndex"})
-_V2_TO_LINES: Final = "del(.prevNode) | .. | select(.key? and (.dir | not)) | {key, value}"
+_V2_TO_LINES: Final = (
+    "def leaves($until): ([$until, .expiration | values] | min) as $first"
+    " | if .dir then .nodes[]? | leaves($first) else {key, value, expiration: $first} end; .node // . | leaves(null)"
+)
+"""A key expires with the first of its directories that does."""
 _ETCDDUMP_TO_LINES: Final = ".. | objects | select(.dir | not) | {key, value, ttl}"
 
 
 def name_of_document(document: Any) -> str | None:
-    """Identify a saved answer of etcd's v2 API, and say what to do with it. Return None for any other document.
-
-    Settings can have a "node" too, so the fields inside it decide.
-    """
+    """Identify another tool's dump that would pass for settings, and say what to do with it. Or return None."""
     if not isinstance(document, dict):
         return None
+    return _name_of_v2_answer(document) or _name_of_nested_dump(document) or _name_of_wrapped_list(document)
+
+
+def _name_of_v2_answer(document: Mapping[str, Any]) -> str | None:
+    """Identify a saved answer of etcd's v2 API. Settings can have a "node" too, so the fields inside it decide."""
     if {"errorCode", "message", "index"} <= document.keys():
         return f"an error message of etcd's v2 API, and has no keys: {shown(document['message'])}"
     node = document.get("node")
@@ -212,7 +276,12 @@ _PACKED: Final = {
     b"PK\x03\x04": ("zip", "unzip -p"),
 }
 _AGE: Final = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
-_REDIS: Final = {b"REDIS": "a dump (RDB)", b"*": "a log (AOF)", b"file appendonly": "a list of logs (AOF)"}
+_REDIS: Final = {
+    rb"REDIS\d{4}": "a dump (RDB)",
+    rb"\*\d+\r\n": "a log (AOF)",
+    rb"file appendonly": "a list of logs (AOF)",
+}
+"""The patterns of their beginnings. Text may begin with REDIS or * too, as a .env file or a list in Markdown does."""
 _SQLITE: Final = b"SQLite format 3\0"
 _BBOLT: Final = 16, b"\xed\xda\x0c\xed"
 """The offset and the magic number of an etcd database."""
@@ -229,8 +298,8 @@ def name_of(beginning: bytes, command: str) -> str | None:
             return advice("compressed with {}: use `{} | {}`", program, *pipeline)
     if beginning.startswith(_AGE):
         return "encrypted with age: decrypt it first, as `paxoskv docs backup` shows"
-    for magic, name in _REDIS.items():
-        if beginning.startswith(magic):
+    for pattern, name in _REDIS.items():
+        if re.match(pattern, beginning):
             return f"{name} from Redis, which is not supported: see `paxoskv docs export`"
     at, magic = _BBOLT
     if beginning[at : at + len(magic)] == magic:

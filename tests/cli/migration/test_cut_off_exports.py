@@ -71,14 +71,14 @@ async def test_a_whole_export_has_one_line_for_each_key(filled: Shell, form: str
     ]
 
 
-async def test_import_says_that_the_export_was_cut_off_and_counts_its_keys(
+async def test_import_says_that_the_export_was_cut_off_and_writes_nothing(
     shell: Shell, failed: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert_cut_off(failed)
     feed(monkeypatch, failed)
     outcome = await shell("import", "-", "--prefix", "copy/")
     assert (outcome.code, "the export was cut off" in outcome.err) == (2, True)
-    assert f"{len(shell.keys(b'copy/'))} keys were written" in outcome.err
+    assert (shell.keys(b"copy/"), "Nothing was imported" in outcome.err) == ([], True)
     assert "--from-line" not in outcome.err, "another export has other lines"
 
 
@@ -159,8 +159,8 @@ def test_a_mistake_in_the_last_line_is_not_called_cut_off(line: str) -> None:
     assert not isinstance(refused.value, CutOff)
 
 
-async def test_import_warns_of_an_export_that_failed_at_once(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_import_fails_after_an_export_that_failed_at_once(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     shell.nodes[0].always["range"] = refuse(protocol.BAD_REQUEST)
     feed(monkeypatch, (await shell("export")).out)
     outcome = await shell("import", "-")
-    assert (outcome.code, "no keys. Check that the export succeeded" in outcome.err) == (0, True)
+    assert (outcome.code, "the input has no keys" in outcome.err) == (1, True)

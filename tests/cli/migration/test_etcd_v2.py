@@ -11,6 +11,7 @@ from hypothesis import given, settings as budget, strategies as st
 
 from paxoskv.cli.migration.import_formats import name_of_document
 from tests.cli.conftest import feed
+from tests.cli.migration.parsing import read
 
 LEAF = {"key": "/web/a", "value": "10.0.0.1:80", "modifiedIndex": 7, "createdIndex": 7}
 ROOT = {"dir": True, "nodes": [{"key": "/web", "dir": True, "nodes": [LEAF], "modifiedIndex": 6, "createdIndex": 6}]}
@@ -50,6 +51,15 @@ async def test_the_advice_imports_the_keys(shell, monkeypatch, document):
     feed(monkeypatch, await asyncio.to_thread(subprocess.check_output, ["jq", program], input=saved))
     assert (await shell("import", "-")).code == 0
     assert (shell.keys(b""), shell.value(b"/web/a")) == ([b"/web/a"], b"10.0.0.1:80")
+
+
+@pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
+def test_the_advice_keeps_the_expiry_of_a_key_and_of_its_directory():
+    past, future = {"expiration": "2001-01-01T00:00:00.123456789Z"}, {"expiration": "2999-01-01T00:00:00Z"}
+    document = {"dir": True, "nodes": [LEAF, LEAF | future, {"dir": True, "nodes": [LEAF, LEAF | future], **past}]}
+    program = re.search(r"jq '(.*)' FILE", name_of_document(document))[1]
+    permanent, expiring, *expired = read(subprocess.check_output(["jq", program], input=json.dumps(document).encode()))
+    assert (permanent.ttl_s, expiring.ttl_s > 0, [line.ttl_s for line in expired]) == (None, True, [0, 0])
 
 
 @pytest.mark.parametrize(

@@ -90,21 +90,29 @@ def test_a_whole_file_needs_no_warning(document: Any) -> None:
 @pytest.mark.parametrize(
     ("document", "warning"),
     [
-        ([], "has no keys"),
-        ({"header": {}}, "has no keys"),
-        ({"header": {}, "count": "7"}, "incomplete: line 1 has 0 of 7 keys"),
-        ({**ETCD, "more": True, "count": 9}, "incomplete: line 1 has 3 of 9 keys"),
-        ({"entries": [OURS], "count": 1, "more": True}, "incomplete: line 1 says that there are more"),
-        ({"entries": [OURS], "count": 1, "total": 2}, "incomplete: line 1 has 1 of 2 keys"),
         ({"entries": [OURS], "others": [OURS]}, "not imported: 'others' (1)"),
-        ([{**REDIS, "db": 3}, {**REDIS, "db": 4, "encoding": "base64"}], "not imported: 'db' (2), 'encoding' (1)"),
+        ([{**REDIS, "db": 3}, {**REDIS, "db": 4, "encoding": "lzf"}], "not imported: 'db' (2), 'encoding' (1)"),
         ([{**CONSUL[0], "namespace": "team", "ttl": 5}], "not imported: 'namespace' (1), 'ttl' (1)"),
         ({**OURS, **{f"field {number}": 1 for number in range(99)}}, "'field 19' (1), and others"),
         ([{"key": "a", "value": "NQ=="}, {"key": "b", "value": ""}], "all values look like base64"),
     ],
 )
-def test_missing_and_ignored_data_cause_warnings(document: Any, warning: str) -> None:
+def test_ignored_data_causes_warnings(document: Any, warning: str) -> None:
     assert warning in warnings(document)
+
+
+@pytest.mark.parametrize(
+    ("document", "problem"),
+    [
+        ({"header": {}, "count": "7"}, "it has 0 of 7 keys"),
+        ({**ETCD, "more": True, "count": 9}, "it has 3 of 9 keys"),
+        ({"entries": [OURS], "count": 1, "more": True}, "it says that there are more"),
+        ({"entries": [OURS], "count": 1, "total": 2}, "it has 1 of 2 keys"),
+    ],
+)
+def test_an_incomplete_list_is_refused(document: Any, problem: str) -> None:
+    with pytest.raises(BadLine, match=f"line 1: is incomplete: {problem}"):
+        read(json.dumps(document))
 
 
 @pytest.mark.parametrize("value", ["a-b-c=", "N Q==", "say: NQ==", "x.y.z="])
@@ -134,8 +142,8 @@ def test_an_expiry_is_read(monkeypatch: pytest.MonkeyPatch, fields: dict[str, An
     assert (line.ttl_s, line.has_lease) == (ttl_s, ttl_s is not None)
 
 
-def test_keys_that_an_exporter_has_damaged_are_named() -> None:
-    pickled = {**REDIS, "key": "session", "value": "\ufffd\x04K\x01."}
+def test_keys_that_only_look_damaged_are_read_and_named() -> None:
+    pickled = {"key": "session", "value": "\ufffd\x04K\x01."}
     warning = warnings([REDIS, pickled, {"key": "id\ufffd", "value": "1"}, {"key": "zip", "value": r"\x8B"}])
     assert "damaged 3 keys: 'session', 'id\ufffd', 'zip'. " in warning
     assert "the loop in `paxoskv docs export`" in warning
@@ -197,6 +205,12 @@ def test_a_binary_file_is_refused_with_the_name_of_its_format(data: bytes, name:
     """A backup was said to have the byte 0x9b in some line."""
     with pytest.raises(WrongFile, match=name):
         read(data)
+
+
+@pytest.mark.parametrize("text", ["REDIS_HOST=cache\n", "REDIS=1\n", "* first point\n", "*.log\n"])
+def test_text_that_begins_like_a_file_of_redis_is_not_called_one(text: str) -> None:
+    with pytest.raises(BadLine, match="invalid JSON"):
+        read(text)
 
 
 @pytest.mark.parametrize("indent", [2, 4, "\t"])

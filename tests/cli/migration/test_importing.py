@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 import os
+import tempfile
 import time
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.cli.migration import exporting, importing
+from paxoskv.cli.migration import exporting, import_batches, import_writer
 from paxoskv.errors import Compacted
 from tests.cli.conftest import Shell, feed
 
@@ -40,7 +41,7 @@ async def test_import_restores_all_exported_keys(shell: Shell, tmp_path: Path) -
 async def test_an_import_may_end_within_one_tick_of_a_coarse_clock(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(importing, "time", SimpleNamespace(**vars(time) | {"monotonic": lambda: 1.0}))
+    monkeypatch.setattr(import_writer, "time", SimpleNamespace(**vars(time) | {"monotonic": lambda: 1.0}))
     outcome = await shell("import", written(tmp_path / "one.jsonl", {"a": "1"}))
     assert (outcome.code, outcome.out) == (0, b"1 created\n")
 
@@ -92,7 +93,7 @@ async def test_import_keeps_existing_values_unless_overwrite_is_given(shell: She
 
 async def test_the_last_line_of_a_key_counts(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its transactions are under way at the same time as those of other keys."""
-    monkeypatch.setattr(importing, "BATCH_KEYS", 2)
+    monkeypatch.setattr(import_batches, "BATCH_KEYS", 2)
     lines = [json.dumps({"key": f"k{number % 3}", "value": str(number)}) for number in range(30)]
     (tmp_path / "f").write_text("\n".join(lines))
     assert (await shell("import", str(tmp_path / "f"), "--overwrite")).code == 0
@@ -111,7 +112,7 @@ async def test_a_line_that_the_store_refuses_is_named_and_the_lines_before_are_t
     assert all(shell.value(b"k%d" % number) == b"v" for number in range(1, where))
 
 
-async def test_import_stops_at_a_malformed_line_and_can_resume_from_it(shell: Shell, tmp_path: Path) -> None:
+async def test_import_names_a_malformed_line_and_can_begin_at_any_line(shell: Shell, tmp_path: Path) -> None:
     path = tmp_path / "f"
     written(path, {"a": "1", "b": "2"})
     with path.open("a") as file:
@@ -128,11 +129,11 @@ async def test_the_rest_of_a_line_with_many_keys_is_not_called_imported(
     shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Consul and etcd write all of their keys as one document."""
-    monkeypatch.setattr(importing, "BATCH_KEYS", 2)
-    entries = [{"key": f"k{number}", "value": "v"} for number in range(4)]
-    (tmp_path / "f").write_text('{"key": "a", "value": "v"}\n' + json.dumps([*entries, {"key": "bad", "value": None}]))
+    monkeypatch.setattr(import_batches, "BATCH_KEYS", 2)
+    entries = [{"key": key, "value": "v"} for key in ("k0", "k1", "k2", "k3", "long" * 2000)]
+    (tmp_path / "f").write_text('{"key": "a", "value": "v"}\n' + json.dumps(entries))
     outcome = await shell("import", str(tmp_path / "f"))
-    assert "line 2: entry 5 " in outcome.err
+    assert "line 2: key 'longlong" in outcome.err
     assert "again, with --from-line 2" in outcome.err
 
 
@@ -146,46 +147,72 @@ async def test_keys_can_move_on_the_way(shell: Shell, monkeypatch: pytest.Monkey
     assert shell.value(b"new/a") == b"1"
 
 
-async def test_leases_stay_behind(shell: Shell, tmp_path: Path) -> None:
-    """The same number names another lease in another cluster, and the key must not expire with that one."""
-    path = written(tmp_path / "f", {"lock": "me"}, lease=7)
-    assert (await shell("import", path, "--skip-leased")).out == b"no keys\n"
-    outcome = await shell("import", path)
-    assert "1 key had a lease or a time to live, which could not be imported" in outcome.err
-    record = shell.nodes[0].store.machine.get(b"lock")
-    assert record is not None
-    assert record[4] == 0
+@pytest.mark.parametrize(
+    ("options", "code", "keys"),
+    [
+        ([], 1, [b"plain"]),
+        (["--no-keep-ttl"], 1, [b"plain"]),
+        (["--skip-leased"], 0, [b"plain"]),
+        (["--no-skip-leased"], 0, [b"lock", b"plain"]),
+    ],
+)
+async def test_the_key_of_a_lease_becomes_permanent_only_on_request(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch, options: list[str], code: int, keys: list[bytes]
+) -> None:
+    feed(monkeypatch, b'{"key": "lock", "value": "me", "lease": 7}\n{"key": "plain", "value": "1"}')
+    outcome = await shell("import", "-", *options)
+    assert (outcome.code, shell.keys(b""), "pass --skip-leased" in outcome.err) == (code, keys, bool(code))
+    # The same number names another lease in another cluster, and the key must not expire with that one.
+    assert {json.loads(line)["lease"] for line in (await shell("export")).out.splitlines()} == {0}
 
 
-async def test_ttls_come_back_on_request(shell: Shell, tmp_path: Path) -> None:
+async def ttls_s(shell: Shell, prefix: str = "") -> list[float | None]:
+    return [json.loads(line).get("ttl_s") for line in (await shell("export", prefix)).out.splitlines()]
+
+
+async def test_keys_keep_their_ttls_by_default(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(import_batches, "time", SimpleNamespace(monotonic=lambda: 0.0))
     await shell("put", "a/1", "v", "--ttl", "600")
     await shell("put", "a/2", "v", "--ttl", "9000.5")
     await shell("put", "a/3", "v")
     path = str(tmp_path / "f")
     await shell("export", "--file", path)
-
-    async def ttls() -> list[float | None]:
-        return [json.loads(line).get("ttl_s") for line in (await shell("export", "b/")).out.splitlines()]
-
     copy = ("import", path, "--prefix", "b/")
-    assert (
-        "2 keys had a lease or a time to live, which could not be imported; see --keep-ttl" in (await shell(*copy)).err
-    )
-    assert await ttls() == [None, None, None]
-    refused = await shell(*copy, "--keep-ttl")
+    assert (await shell(*copy, "--no-keep-ttl", "--skip-leased")).out == b"1 created\n"
+    permanent = await shell(*copy, "--no-keep-ttl")
+    assert (permanent.code, "2 keys had a lease or a time to live" in permanent.err) == (0, True)
+    assert await ttls_s(shell, "b/") == [None, None, None]
+    refused = await shell(*copy)
     assert (refused.code, refused.out) == (1, b"1 unchanged, 2 kept\n"), "a permanent key is not the same"
-    replaced = await shell(*copy, "--keep-ttl", "--overwrite", "--skip-leased")
-    assert (replaced.out, replaced.err) == (b"1 unchanged, 2 overwritten\n", "")
-    assert await ttls() == [600, 9000.5, None]
+    assert "or without a TTL" in refused.err
+    replaced = await shell(*copy, "--overwrite")
+    assert (replaced.code, replaced.out, replaced.err) == (0, b"1 unchanged, 2 overwritten\n", "")
+    assert await ttls_s(shell, "b/") == [600, 9000.5, None]
     assert (await shell(*copy, "--keep-ttl")).out == b"3 unchanged\n"
 
 
-async def test_import_warns_of_skipped_keys_ignored_fields_and_an_empty_file(shell: Shell, tmp_path: Path) -> None:
+async def test_the_wait_for_the_end_of_the_input_prolongs_no_ttl(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
+    read_s, written_s = 0.0, 100.0
+    monkeypatch.setattr(import_batches, "time", SimpleNamespace(monotonic=iter((read_s, written_s)).__next__))
+    feed(monkeypatch, b'{"key": "a", "value": "", "ttl": 60}\n{"key": "b", "value": "", "ttl": 600}')
+    assert "1 key skipped: expired" in (await shell("import", "-")).err
+    assert await ttls_s(shell) == [500]
+
+
+async def test_import_warns_of_expired_keys_and_ignored_fields(shell: Shell, tmp_path: Path) -> None:
     path = written(tmp_path / "f", {"a": "1", "b": "2"}, expiration="2001-01-01T00:00:00Z", note="x")
-    outcome = await shell("import", path, "--keep-ttl", "-o", "json")
+    outcome = await shell("import", path, "-o", "json")
     assert outcome.document["warnings"] == ["these fields were not imported: 'note' (2)", "2 keys skipped: expired"]
     assert (outcome.code, outcome.err.count("warning: "), shell.keys(b"")) == (0, 2, [])
-    assert "the file has no keys" in (await shell("import", written(tmp_path / "f", {}))).err
+
+
+@pytest.mark.parametrize("text", ["", "\n", "[]", '{"header": {}}', '{"entries": [], "count": 0, "more": false}'])
+async def test_an_empty_input_fails_unless_it_is_allowed(shell: Shell, tmp_path: Path, text: str) -> None:
+    (path := tmp_path / "f").write_text(text)
+    refused = await shell("import", str(path), "-o", "json")
+    assert (refused.code, refused.document["code"], "--allow-empty" in refused.err) == (1, "empty_input", True)
+    allowed = await shell("import", str(path), "--allow-empty")
+    assert (allowed.code, allowed.out, allowed.err) == (0, b"no keys\n", "")
 
 
 @pytest.mark.parametrize(
@@ -201,9 +228,9 @@ async def test_a_ttl_that_cannot_be_kept_is_not_guessed(
     shell: Shell, tmp_path: Path, fields: dict[str, object], problem: str
 ) -> None:
     path = written(tmp_path / "f", {"a": "1"}, **fields)
-    outcome = await shell("import", path, "--keep-ttl")
-    assert (outcome.code, f"line 1: {problem}" in outcome.err) == (2, True)
     outcome = await shell("import", path)
+    assert (outcome.code, f"line 1: {problem}" in outcome.err) == (2, True)
+    outcome = await shell("import", path, "--no-keep-ttl")
     assert (outcome.code, "1 key had a lease or a time to live" in outcome.err) == (0, True)
 
 
@@ -218,8 +245,25 @@ async def test_the_error_counts_the_keys_of_a_write_that_was_split(shell: Shell,
     assert (len(shell.keys(b"")), "the import is incomplete: 7 keys were written" in outcome.err) == (7, True)
 
 
-async def test_a_line_that_is_no_text_is_reported_with_the_written_keys(shell: Shell, tmp_path: Path) -> None:
-    lines = [json.dumps({"key": f"k{number}", "value": "v" * 500}).encode() for number in range(300)]
-    (tmp_path / "f").write_bytes(b"\n".join([*lines, b'{"key": "\xff", "value": ""}']))
-    outcome = await shell("import", str(tmp_path / "f"))
-    assert (outcome.code, f"incomplete: {len(shell.keys(b''))} keys were written" in outcome.err) == (2, True)
+@pytest.mark.parametrize(
+    "last", [b'{"key": "\xff", "value": ""}', b'{"key": "a", "val', b'{"entries": [], "more": true}', b'{"key": "a"}']
+)
+async def test_a_fault_in_the_last_line_prevents_the_first_write(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch, last: bytes
+) -> None:
+    lines = [json.dumps({"key": f"k{number}", "value": "v"}).encode() for number in range(1000)]
+    feed(monkeypatch, b"\n".join([*lines, last]))
+    outcome = await shell("import", "-")
+    assert (outcome.code, "line 1001" in outcome.err, shell.keys(b"")) == (2, True, [])
+
+
+async def test_a_large_input_waits_in_a_temporary_file(
+    shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = written(tmp_path / "f", {f"k{number}": "v" for number in range(200)})
+    monkeypatch.setattr(import_batches, "MEMORY_BYTES_MAX", 1)
+    monkeypatch.setattr(tempfile, "tempdir", str(folder := tmp_path / "scratch"))
+    refused = await shell("import", path)
+    assert (refused.code, "Set TMPDIR" in refused.err, shell.keys(b"")) == (2, True, [])
+    folder.mkdir()
+    assert ((await shell("import", path)).out, os.listdir(folder)) == (b"200 created\n", [])

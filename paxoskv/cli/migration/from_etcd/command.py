@@ -41,6 +41,7 @@ class EtcdOptions(NamedTuple):
     etcd_key: str | None
     etcd_user: str | None
     etcd_prefix: str | None
+    allow_empty: bool
 
 
 def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes, overwrite: bool) -> int:
@@ -54,7 +55,7 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
         target = (kv.scoped(prefix) if prefix else kv).with_timeout(max(client.timeout_s, OUTAGE_S))
         writable = target.scoped(etcd_prefix) if etcd_prefix else target
         revision = None if options.keep_revision else Revision(kv, writable, progress)
-        mirror = Mirror(source, target, overwrite, options.delete, progress, revision)
+        mirror = Mirror(source, target, overwrite, options.delete, progress, revision, allow_empty=options.allow_empty)
         if options.once:
             mirror.stop()
         with reporting("the import", mirror.tally, Failure):

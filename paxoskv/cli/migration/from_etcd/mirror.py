@@ -57,7 +57,7 @@ _WINDOW, _WINDOWS_PER_LOOK = 256, 20
 class Mirror:
     """One import. overwrite, delete: whether keys that differ from etcd's, or that etcd lacks, may be changed.
 
-    our_revision: None if it is not to be raised.
+    our_revision: None if it is not to be raised. allow_empty: whether etcd may have no keys at the start.
     revision: of etcd, up to which everything is here. keys: those that came from etcd, with their leases. foreign: how
     many others the last comparison left alone. writes: puts and deletes so far.
     """
@@ -70,6 +70,7 @@ class Mirror:
         delete: bool,
         progress: ProgressLine,
         our_revision: Revision | None = None,
+        allow_empty: bool = False,
     ) -> None:
         self.revision = self.foreign = 0
         self.tally = Tally()
@@ -81,6 +82,7 @@ class Mirror:
         self._delete = delete
         self._progress = progress
         self._our_revision = our_revision
+        self._allow_empty = allow_empty
         self._is_stopping = False
 
     def stop(self) -> None:
@@ -130,6 +132,8 @@ class Mirror:
         # Before our keys are read, so that none of them expires unnoticed.
         await self.leases.copy(entry.lease for entry in theirs.values())
         ours = {entry.key: entry async for entry in self._kv.scan(self._source.prefix)}
+        if not theirs:
+            self._refuse_empty(ours)
         self._refuse_conflicts(theirs, ours)
         if self._our_revision is not None:
             await self._our_revision.raise_above(revision)
@@ -143,6 +147,13 @@ class Mirror:
         self.revision, self.keys, self.foreign = revision, copied, len(surplus) - len(gone)
         if self.foreign:
             self._progress.print(f"{count_text(self.foreign, 'key')} that etcd lacks left in place; see --delete")
+
+    def _refuse_empty(self, ours: Mapping[bytes, Entry]) -> None:
+        """A wrong address or prefix looks like an empty etcd. One that is only followed may still get its keys."""
+        is_first_copy = not self.revision
+        if is_first_copy and not self._allow_empty and (self._is_stopping or (self._delete and ours)):
+            remedy = "Check --from-etcd and --etcd-prefix, or pass --allow-empty"
+            raise Failure(NOT_MET, "empty_input", f"etcd has no keys to import, so nothing was changed. {remedy}")
 
     def _refuse_conflicts(self, theirs: Mapping[bytes, Entry], ours: Mapping[bytes, Entry]) -> None:
         """After the switch our keys are the newer ones, so running the import again must not replace them."""
