@@ -2,24 +2,28 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 import click
 
 from paxoskv.cli.common.async_runner import perform
-from paxoskv.cli.common.failures import DONE, NOT_MET
+from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import (
     ClientOptions,
+    all_option,
     base64_option,
+    bounded_span,
     check_raw,
     client_options,
     end_option,
+    from_key_option,
     prefix_option,
     print_value,
     raw_option,
     read_value,
     shown,
-    span,
 )
 from paxoskv.cli.common.output import (
     entry_document,
@@ -30,16 +34,21 @@ from paxoskv.cli.common.output import (
     print_message,
     print_result,
 )
-from paxoskv.client import DeleteRangeResult, DeleteResult
+from paxoskv.client import Client, DeleteRangeResult, DeleteResult, Entry
+from paxoskv.errors import PermissionDenied
 from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
+from paxoskv.kv import wait_queues
 
 
 @click.command("delete")
 @click.argument("key")
 @prefix_option
 @end_option
-@click.option("--limit", type=click.IntRange(min=1), help="Delete at most this many keys.")
+@from_key_option
+@all_option
+@click.option("--with-locks", is_flag=True, help="Allow a range in which a lock is held. Its holder loses it.")
+@click.option("--limit", type=click.IntRange(min=0), help="Delete at most this many keys.")
 @click.option("--expect", metavar="VALUE", help="Require that KEY has this value. - reads it from standard input.")
 @click.option("--revision", type=click.IntRange(min=1), help="Require that KEY was last modified at this revision.")
 @click.option("--previous", is_flag=True, help="Print the deleted values.")
@@ -51,6 +60,9 @@ def delete_command(
     key: str,
     is_prefix: bool,
     end: str | None,
+    is_from_key: bool,
+    is_all: bool,
+    with_locks: bool,
     limit: int | None,
     expect: str | None,
     revision: int | None,
@@ -60,7 +72,8 @@ def delete_command(
 ) -> int:
     """Delete KEY. The exit code is 1 if it does not exist, or does not meet the condition.
 
-    A range of keys is deleted at one revision, whatever its size. An empty prefix matches every key.
+    A range of keys is deleted at one revision, whatever its size. An empty KEY or END needs --all, because it is often
+    a variable that was not set. A range in which you can see a held lock, election or job needs --with-locks.
 
     \b
       paxoskv delete config/color
@@ -68,7 +81,7 @@ def delete_command(
       paxoskv delete jobs/ --prefix
       paxoskv delete a --range c          from a up to but excluding c
     """
-    where = span(key, is_prefix, end, is_base64)
+    where = bounded_span(key, is_prefix, end, is_from_key, is_base64, is_all)
     check_raw(is_raw, client.as_json, has_value=previous and "key" in where)
     if expect is not None and revision is not None:
         raise click.UsageError("Give --expect or --revision, not both.")
@@ -86,13 +99,13 @@ def delete_command(
         return DONE if result.deleted else NOT_MET
     if expect is not None or revision is not None:
         raise click.UsageError("--expect and --revision apply to one key, not to --prefix or --range.")
-    several = perform(client, lambda kv: kv.delete_range(**where, limit=limit, previous=previous, everything=True))
-    if several.deleted and not any(where.values()):  # In a script, this is often a variable that was not set.
-        what = f"the first {several.deleted} of all keys were" if several.more else "every key was"
-        get = command_line("get", revision=several.revision - 1)
-        earlier = advice("Until the history is compacted, `{}` reads the old values", get)
-        print_message(advice("warning: KEY is empty, so {} deleted. {}", what, earlier))
-    return _print_several(client, several, previous)
+
+    async def delete_range(kv: Client) -> DeleteRangeResult:
+        if not with_locks and limit != 0:
+            await _refuse_held_locks(kv, where, limit)
+        return await kv.delete_range(**where, limit=limit, previous=previous, everything=is_all)
+
+    return _print_several(client, perform(client, delete_range), previous)
 
 
 @click.command("compact")
@@ -110,6 +123,25 @@ def compact_command(client: ClientOptions, revision: int) -> int:
         f"compacted the history before revision {revision}",
     )
     return DONE
+
+
+async def _refuse_held_locks(kv: Client, where: Mapping[str, Any], limit: int | None) -> None:
+    """Raises: Failure if the deletion would free a lock, whose next holder would then work beside the present one."""
+    with suppress(PermissionDenied):  # A role may allow deleting keys without reading them.
+        async for entry in kv.scan(**where, limit=limit, keys_only=True):
+            if entry.lease and (name := _lock_name(entry)):
+                message = (
+                    "the lock {} is held, so nothing was deleted: see `{}`. Wait for its release, or pass --with-locks"
+                )
+                raise Failure(NOT_MET, "lock_held", advice(message, shown(name), command_line("paxoskv locks", name)))
+
+
+def _lock_name(entry: Entry) -> bytes | None:
+    """Return the name of the lock, election or job that a key with a lease holds or awaits, or None."""
+    name, kind = wait_queues.split(entry.key[: entry.key.rfind(b"/") + 1])
+    if name and kind in wait_queues.KINDS:
+        return name
+    return wait_queues.etcd_lock_name(entry.key, entry.lease) if wait_queues.is_random(entry.lease) else None
 
 
 def _print_one(client: ClientOptions, result: DeleteResult, previous: bool, is_raw: bool) -> None:
@@ -132,6 +164,6 @@ def _print_several(client: ClientOptions, result: DeleteRangeResult, previous: b
         rest = ", there are more" if result.more else ""
         click.echo(f"deleted {result.deleted}, revision {result.revision}{rest}")
     if not result.deleted:
-        print_message("there are no such keys, nothing was deleted")
+        print_message(f"{'--limit is 0' if result.more else 'there are no such keys'}, nothing was deleted")
         return NOT_MET
     return DONE

@@ -217,7 +217,11 @@ async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any])
 @click.argument("new")
 @click.option("--expect", metavar="VALUE", help="Require that KEY has this value.")
 @click.option("--absent", is_flag=True, help="Require that KEY does not exist.")
-@click.option("--revision", type=click.IntRange(min=1), help="Require that KEY was last modified at this revision.")
+@click.option(
+    "--revision",
+    type=click.IntRange(min=0),
+    help="Require that KEY was last modified at this revision. 0 requires that it does not exist.",
+)
 @_ttl
 @base64_option
 @client_options()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -58,9 +59,12 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
     Quote words that contain spaces. Double quotes support the escapes \\n \\t \\" \\\\ \\xHH \\uHHHH. # starts a
     comment.
 
+    A delete with an empty prefix, start or end needs --all, or "all": true in JSON. `delete A --from-key` deletes
+    every key from A on.
+
     Files for etcdctl also work: an empty line can end each section instead of a heading, and its comparisons and its
-    put, get and del are accepted, with all options except --rev and --ignore-value. As there, `del A B` deletes every
-    key from A up to B, with a warning.
+    put, get and del are accepted, with all options except --rev and --ignore-value. Only in a file that has none of
+    our own headings or words, `del A B` deletes every key from A up to B, as it does there.
 
     A FILE that starts with { is JSON, which also supports nested transactions. Add _base64 to a field name for binary
     data:
@@ -75,7 +79,8 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
     plan = _plan(file, interactive)
     if not (plan.compare or plan.then or plan.otherwise):
         raise BadRequest("the transaction is empty: see paxoskv txn --help")
-    _warn(plan)
+    for warning in plan.warnings:
+        print_message(f"warning: {warning}")
     result = perform(client, lambda kv: kv.txn(**plan.arguments()))
     if client.as_json:
         print_document({"succeeded": result.succeeded, "results": results.documents(plan, result), **place(result)})
@@ -114,25 +119,23 @@ def _ask() -> Plan:
     """Prompt for a transaction line by line. Raises: BadRequest for an invalid line, except on a terminal."""
     plan = Plan()
     typed = standard_input().buffer
-    next_line = typed.readline if standard_input().isatty() else partial(next, bounded_lines(typed), b"")
-    for section, words in enumerate(_ASKED):
-        click.echo(f"{text_parser.SECTIONS[section]}: {words}", err=True)
-        while line := next_line().strip():
-            _add(plan, section, line)
-            _warn(plan)  # at once, while Ctrl-C can still prevent the transaction
+    if standard_input().isatty():
+        for section, line in _answers(typed.readline):
+            try:
+                text_parser.add(plan, section, line)
+            except BadRequest as error:
+                print_message(advice("{}; try again", error))
+        return plan
+    script = list(_answers(partial(next, bounded_lines(typed), b"")))
+    is_etcdctl = text_parser.is_for_etcdctl(line for _, line in script)
+    for section, line in script:
+        text_parser.add(plan, section, line, is_etcdctl)
     return plan
 
 
-def _warn(plan: Plan) -> None:
-    while plan.warnings:
-        print_message(f"warning: {plan.warnings.pop(0)}")
-
-
-def _add(plan: Plan, section: int, line: bytes) -> None:
-    """Add a line to the plan. On a terminal, an invalid line is reported and skipped."""
-    try:
-        text_parser.add(plan, section, line)
-    except BadRequest as error:
-        if not standard_input().isatty():
-            raise
-        print_message(advice("{}; try again", error))
+def _answers(next_line: Callable[[], bytes]) -> Iterator[tuple[int, bytes]]:
+    """Prompt for each section, and yield its number with each of its lines."""
+    for section, words in enumerate(_ASKED):
+        click.echo(f"{text_parser.SECTIONS[section]}: {words}", err=True)
+        while line := next_line().strip():
+            yield section, line

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from typing import Any
 
 import click
 
@@ -10,13 +11,16 @@ from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import (
     ClientOptions,
+    all_option,
     base64_option,
+    bounded_span,
     client_options,
+    end_of,
     end_option,
+    from_key_option,
     prefix_option,
     shown,
     span,
-    to_bytes,
 )
 from paxoskv.cli.common.output import blob_field, print_document, print_message, table
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
@@ -32,7 +36,14 @@ _NAMES = {access: name for name, access in _ACCESS.items()}
 
 def _keys(command: Callable[..., int]) -> Callable[..., int]:
     """Add the arguments ROLE and KEY, and the options that turn KEY into a prefix or an interval."""
-    for decorate in (client_options(), base64_option, end_option, prefix_option, click.argument("key")):
+    for decorate in (
+        client_options(),
+        base64_option,
+        from_key_option,
+        end_option,
+        prefix_option,
+        click.argument("key"),
+    ):
         command = decorate(command)
     return click.argument("role")(command)
 
@@ -44,21 +55,31 @@ def role_command() -> None:
 
 @role_command.command("allow", short_help="Let a role read or write keys.")
 @click.option("--access", type=click.Choice(list(_ACCESS)), default="both", help="Access to allow (default: both).")
+@all_option
 @_keys
 def allow_command(
-    client: ClientOptions, role: str, key: str, is_prefix: bool, end: str | None, is_base64: bool, access: str
+    client: ClientOptions,
+    role: str,
+    key: str,
+    is_prefix: bool,
+    end: str | None,
+    is_from_key: bool,
+    is_base64: bool,
+    is_all: bool,
+    access: str,
 ) -> int:
-    """Allow ROLE to read or write KEY, or a range of keys. An empty KEY with --prefix means all keys.
+    """Allow ROLE to read or write KEY, or a range of keys. An empty KEY with --prefix and --all means all keys.
 
     This replaces the permission that ROLE had for exactly these keys.
     """
-    start, stop = _interval(key, is_prefix, end, is_base64)
+    where = bounded_span(key, is_prefix, end, is_from_key, is_base64, is_all)
+    start, stop = _interval(where)
     if lost := perform(client, lambda kv: users.allow(kv, role, start, stop, _ACCESS[access])):
         print_message(
             f"warning: {role} may no longer {_NAMES[lost]} these keys, because this permission replaces the one that it"
             " had for them. To allow reading and writing, use --access both"
         )
-    if end is None:
+    if "end" not in where:
         _warn_of_pattern(start, is_prefix)
     return print_done(client, f"permission granted to {role}")
 
@@ -67,23 +88,24 @@ def _warn_of_pattern(key: bytes, is_prefix: bool) -> None:
     """Warn if a key looks like a pattern or a folder, which a permission takes literally."""
     if key.endswith(b"*") or (key.endswith(b"/") and not is_prefix):
         covered = "the keys that begin with" if is_prefix else "the one key"
+        folder = key.rstrip(b"*")
         reason = ", because * is not a wildcard" if key.endswith(b"*") else ""
         print_message(
             f"warning: this permission covers only {covered} {shown(key)}{reason}. To cover all keys that begin with"
-            f" {shown(key.rstrip(b'*'))}, give that as KEY, with --prefix"
+            f" {shown(folder)}, give that as KEY, with --prefix{' and --all' * (not folder)}"
         )
 
 
 @role_command.command("forbid", short_help="Revoke a permission.")
 @_keys
 def forbid_command(
-    client: ClientOptions, role: str, key: str, is_prefix: bool, end: str | None, is_base64: bool
+    client: ClientOptions, role: str, key: str, is_prefix: bool, end: str | None, is_from_key: bool, is_base64: bool
 ) -> int:
     """Revoke the permission that `allow` granted for exactly these keys. Other permissions are not affected.
 
     The exit code is 1 if there is no ROLE, or if it has access to some of the keys only through another permission.
     """
-    start, stop = _interval(key, is_prefix, end, is_base64)
+    start, stop = _interval(span(key, is_prefix, end_of(is_prefix, end, is_from_key), is_base64))
     result = perform(client, lambda kv: users.forbid(kv, role, start, stop))
     if not result.was_revoked:
         print_message(
@@ -141,10 +163,12 @@ def list_command(client: ClientOptions) -> int:
     return DONE
 
 
-def _interval(key: str, is_prefix: bool, end: str | None, is_base64: bool) -> tuple[bytes, bytes]:
-    """Return the start and end of the named keys. An end of b"" means no upper bound. Raises: UsageError."""
-    start = to_bytes(key, is_base64)
-    named = span(key, is_prefix, end, is_base64)
-    if "key" in named and not start:
+def _interval(where: Mapping[str, Any]) -> tuple[bytes, bytes]:
+    """Return the start and end of a `span`. An end of b"" means no upper bound. Raises: UsageError."""
+    if "prefix" in where:
+        return where["prefix"], prefix_end(where["prefix"])
+    if "end" in where:
+        return where["start"], where["end"]
+    if not where["key"]:
         raise click.UsageError("KEY must not be empty, except with --prefix, where it means all keys.")
-    return start, named.get("end", prefix_end(start) if is_prefix else start + b"\0")
+    return where["key"], where["key"] + b"\0"

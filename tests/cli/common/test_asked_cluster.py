@@ -59,7 +59,6 @@ def endpoints() -> Iterator[str]:
         ("member explain 9", "member list"),
         ("get a --prefix", "range PREFIX"),
         ("get a --user ana", "--user ana login"),
-        ("delete '' --prefix", "get --revision 1"),
     ],
 )
 def test_advice_has_the_typed_endpoints(call: Call, endpoints: str, typed: str, expected: str) -> None:
@@ -252,9 +251,9 @@ def test_each_command_in_the_source_gets_only_options_that_it_takes() -> None:
         (b"\x1f\x8b", "", "import -"),
         (b'{"key": "a", "value": "1"}\n' * 3000 + b'{"key": "/d", "dir": true}\n', "", "import -"),
         (b'{"a": {"type": "string", "value": "1"}}', "--prefix s/", "import -"),
-        (b"{}", "--format settings --prefix s/ --delete", "delete PREFIX --prefix"),
+        (b'{"key": "a", "type": "list", "value": []}', "", "import -"),
     ],
-    ids=["compressed", "after written keys", "a warning", "no settings"],
+    ids=["compressed", "after other keys", "a dump", "no string"],
 )
 def test_the_advice_of_import_has_the_typed_endpoints(
     call: Call, endpoints: str, content: bytes, typed: str, expected: str

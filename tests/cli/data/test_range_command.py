@@ -93,8 +93,9 @@ async def test_a_compacted_revision_cannot_be_read(shell: Shell) -> None:
     [
         (["b", "--prefix"], 2, [b"a", b"c"]),
         (["a", "--range", "bb"], 2, [b"bb", b"c"]),
-        (["b", "--end", ""], 3, [b"a"]),
-        (["", "--prefix", "--limit", "1"], 1, [b"b", b"bb", b"c"]),
+        (["b", "--end", "", "--all"], 3, [b"a"]),
+        (["b", "--from-key"], 3, [b"a"]),
+        (["", "--prefix", "--all", "--limit", "1"], 1, [b"b", b"bb", b"c"]),
     ],
 )
 async def test_several_keys_are_deleted_at_one_revision(
@@ -182,13 +183,3 @@ async def test_range_says_more_if_the_next_key_comes_after_empty_pages(shell):
     shell.seed({b"x/a": b"", b"x/z": b""})
     document = (await shell("range", "x/", "--modified-since", "4201", "--limit", "1", "-o", "json")).document
     assert (document["count"], document["more"]) == (1, True)
-
-
-async def test_deleting_with_an_empty_prefix_warns(shell: Shell) -> None:
-    shell.seed({b"a": b"1", b"b": b"2", b"c": b"3"})
-    assert (await shell("delete", "a", "--prefix")).err == ""
-    assert "the first 1 of all keys" in (await shell("delete", "", "--range", "", "--limit", "1")).err
-    done = await shell("delete", "", "--prefix")
-    assert (done.code, "every key was deleted" in done.err, shell.keys(b"")) == (0, True, [])
-    _program, *advised = done.err.split("`")[1].split()
-    assert (await shell(*advised, "c")).out.strip() == b"3"

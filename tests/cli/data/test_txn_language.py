@@ -78,10 +78,10 @@ OPERATIONS: list[tuple[str, operations.Operation]] = [
     ("get a c", operations.read_range(b"a", b"c")),
     ("get a --from-key --count-only", operations.read_range(b"a", b"", 0, operations.COUNT_ONLY)),
     ("get k --prefix --sort-by=MODIFY", ops.sorted_range("k", by="modified")),
-    ("del a c --prev-kv", operations.delete_range(b"a", b"c", 0, operations.PREVIOUS)),
+    ("del a --from-key --prev-kv", operations.delete_range(b"a", b"", 0, operations.PREVIOUS)),
+    ("delete a --from-key", operations.delete_range(b"a", b"")),
     ("del k --prefix", operations.delete_range(b"k", b"l")),
     ('del a ""', operations.delete(b"a")),
-    (r'del a "\x00"', operations.delete_range(b"a", b"")),
 ]
 
 
@@ -93,6 +93,50 @@ def test_a_compare(line: str, compare: operations.Compare) -> None:
 @pytest.mark.parametrize(("line", "operation"), OPERATIONS, ids=[line for line, _ in OPERATIONS])
 def test_an_operation(line: str, operation: operations.Operation) -> None:
     assert sent(text_parser.parse(f"then\n{line}\n".encode())) == [[], [operation], []]
+
+
+@pytest.mark.parametrize(("line", "end"), [("del a c", b"c"), (r'del a "\x00"', b"")])
+def test_a_second_word_of_del_is_the_end_in_a_file_for_etcdctl(line: str, end: bytes) -> None:
+    assert sent(text_parser.parse(f"\n{line}".encode()))[1] == [operations.delete_range(b"a", end)]
+
+
+@pytest.mark.parametrize(
+    ("script", "start", "end"),
+    [
+        ('then\ndelete "" --prefix', b"", b""),
+        ("then\ndelete --prefix", b"", b""),
+        ('then\ndelete "" --end c', b"", b"c"),
+        ("then\ndelete --end c", b"", b"c"),
+        ('then\ndelete a --end ""', b"a", b""),
+        ('then\ndel a --range=""', b"a", b""),
+        ('then\ndelete "" --from-key', b"", b""),
+        ('\ndel "" --prefix', b"", b""),
+        ('\ndel "" --from-key', b"", b""),
+        ('\ndel "" c', b"", b"c"),
+    ],
+)
+def test_a_deletion_with_an_empty_bound_needs_all(script: str, start: bytes, end: bytes) -> None:
+    with pytest.raises(BadRequest, match=r"line 2: the \w+ is empty.* add --all"):
+        text_parser.parse(script.encode())
+    assert sent(text_parser.parse(f"{script} --all".encode()))[1] == [operations.delete_range(start, end)]
+
+
+@pytest.mark.parametrize(
+    ("fields", "start", "end"),
+    [
+        ({"prefix": ""}, b"", b""),
+        ({"prefix_base64": ""}, b"", b""),
+        ({"start": "", "end": "c"}, b"", b"c"),
+        ({"start": "a", "end": ""}, b"a", b""),
+    ],
+)
+def test_a_deletion_with_an_empty_bound_needs_all_in_json(fields: dict[str, str], start: bytes, end: bytes) -> None:
+    def parsed(is_all: bool) -> Plan:
+        return json_parser.parse(json.dumps({"else": [{"op": "delete", **fields, "all": is_all}]}).encode())
+
+    with pytest.raises(BadRequest, match='"all": true'):
+        parsed(is_all=False)
+    assert sent(parsed(is_all=True))[2] == [operations.delete_range(start, end)]
 
 
 def test_digits_after_a_zero_byte_are_octal_only_in_a_file_for_etcdctl() -> None:
@@ -127,7 +171,7 @@ WRONG_LINES = [
     ("then\nput k", "line 2: put needs its value"),
     ("then\nput k # none", "put needs its value"),
     ("then\ndelete a c", "unexpected 'c'"),
-    ("then\ndel a c --prefix", "give only one of"),
+    ("\ndel a c --prefix", "give only one of"),
     ("then\ndel --from-key", "--from-key needs a key"),
     ("then\nget --prefix", "get needs its key"),
     ("then\nget k --rev=3", "--rev is not possible in a transaction"),
@@ -180,7 +224,7 @@ def test_any_line_has_words_or_an_explanation(line: bytes) -> None:
 
 
 _PIECES = ["put", "get", "del", "delete", "range", "value(", ")", "=", "k", '""', '"', "#", "#k", "--", '"\\u']
-_PIECES += ["--end", "--end=", "--limit=1", '--lease="x"']
+_PIECES += ["--end", "--end=", "--limit=1", "--limit=0", "--all", '--lease="x"']
 _PIECES += [f"--{name}" for options in text_parser.OPTIONS.values() for name in options]
 
 

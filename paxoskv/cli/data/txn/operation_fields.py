@@ -26,7 +26,7 @@ class TxnStep:
 
 @dataclass(slots=True)
 class Plan:
-    """A transaction. Results are printed in the order of the branch that ran. warnings: those not yet printed."""
+    """A transaction. Results are printed in the order of the branch that ran. warnings: for the user."""
 
     compare: list[ops.Compare] = field(default_factory=list)
     then: list[TxnStep] = field(default_factory=list)
@@ -68,7 +68,16 @@ class Syntax(NamedTuple):
 def _delete(**fields: Any) -> ops.Operation[Any]:
     """Return the deletion of a range or of one key. Only the range form can return the previous value."""
     if "key" not in fields:
-        return ops.delete_range(**fields)
+        if fields.keys().isdisjoint(_SPAN):
+            raise BadRequest("name what to delete: a key, a prefix, or start and end")
+        is_all = fields.pop("all", False)
+        empty = next((name for name in _SPAN if fields.get(name) == b""), None)
+        if empty and not is_all:  # as from a variable that is not set
+            raise BadRequest(
+                f"the {empty} is empty, which sets no bound to the keys that are deleted. If you mean that, add --all,"
+                ' or "all": true in JSON'
+            )
+        return ops.delete_range(**fields, everything=is_all)
     if len(fields) == 1:
         return ops.delete(fields["key"])
     if fields.keys() != {"key", "previous"}:
@@ -93,7 +102,7 @@ def _flags(make: Callable[..., object]) -> dict[str, type]:
 OPERATIONS: dict[str, Syntax] = {
     "put": Syntax(ops.put, {"key": bytes, "value": bytes, "lease": int, "ttl_s": float, **_flags(ops.put)}, 2, 2),
     "get": Syntax(ops.get, {"key": bytes}, 1, 1),
-    "delete": Syntax(_delete, {"key": bytes, **_SPAN, "limit": int, "previous": bool}, 1, 0),
+    "delete": Syntax(_delete, {"key": bytes, **_SPAN, "limit": int, "previous": bool, "all": bool}, 1, 0),
     "range": Syntax(_range, {**_SPAN, "limit": int, **_flags(ops.sorted_range), "count": bool, "sort_by": bytes}, 1, 0),
     "incr": Syntax(ops.incr, {"key": bytes, "by": int, "ttl_s": float}, 2, 1),
     "append": Syntax(lambda key, text: ops.append(key, text), {"key": bytes, "text": bytes}, 2, 2, "size_bytes"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -55,8 +55,9 @@ OPTIONS: dict[str, dict[str, type]] = {
     "put": {"prev_kv": bool, "ignore_lease": bool, "ignore_value": bool},
     "get": {**_SELECTION, **_READING, **_WITHOUT_EFFECT, "rev": int},
     "del": {**_SELECTION, "prev_kv": bool},
+    "delete": {"from_key": bool},
 }
-"""The options that etcdctl has beyond ours, by operation."""
+"""The options that only the text syntax has, by operation. They come from etcdctl."""
 
 RANGE_END = "range_end"
 """The second argument of get and del."""
@@ -154,12 +155,13 @@ _PROMPTS = {
 }
 """The prompts of `etcdctl txn -i`, which are headings in a copy of its session."""
 
-_ONLY_OURS = re.compile(
-    rb"""\s* (?: (?:delete|range|incr|append|absent|present)\b | \w+ \s* \( \s* [^\s"] ) |
-        .*? (?: \s--(?:end|ttl|previous|if-\w+|keep-lease)\b | (?<!\\) \\0 (?![0-7]{2}) )""",
-    re.VERBOSE,
+_OUR_BEGINNING = re.compile(
+    rb"""\s* (?: (?:delete|range|incr|append|absent|present)\b | \w+ \s* \( \s* [^\s"] )""", re.VERBOSE
 )
-"""Matches a line that etcdctl refuses: our operations, compares and options, or \\0 as a zero byte."""
+_OUR_OPTION = re.compile(rb"\s--(?:end|range|ttl|previous|if-\w+|keep-lease)\b|^\s*del\s.*\s--limit\b")
+_OUR_ZERO_BYTE = re.compile(rb"(?<!\\)\\0(?![0-7]{2})")
+_QUOTED = re.compile(rb"""(?<=[\s=]) (?: "(?:[^"\\]++|\\.)*+"? | '[^']*+'? )""", re.VERBOSE)
+"""A quoted word. One that is never closed matches too, or its end would be sought again from each later quote."""
 
 _FLAGS = {b"true": True, b"1": True, b"false": False, b"0": False}
 
@@ -169,7 +171,7 @@ def parse(text: bytes) -> Plan:
     lines = text.splitlines()
     plan = Plan()
     has_headings = any(_heading(line) is not None for line in lines)
-    is_etcdctl = not any(_label(line) in SECTIONS or _ONLY_OURS.match(line) for line in lines)
+    is_etcdctl = is_for_etcdctl(lines)
     section = 0
     for number, line in enumerate(lines, start=1):
         with operation_fields.located(f"line {number}"):
@@ -183,6 +185,20 @@ def parse(text: bytes) -> Plan:
     return plan
 
 
+def is_for_etcdctl(lines: Iterable[bytes]) -> bool:
+    """Whether a script has none of our headings, operations, compares, options and escapes, which etcdctl refuses.
+
+    --all does not count. A script for etcdctl may need it, and adding it must not change what the other lines mean.
+    """
+    return not any(
+        _label(line) in SECTIONS
+        or _OUR_BEGINNING.match(line)
+        or _OUR_OPTION.search(_QUOTED.sub(b"_", line))
+        or _OUR_ZERO_BYTE.search(line)
+        for line in lines
+    )
+
+
 def add(plan: Plan, section: int, line: bytes, is_etcdctl: bool = False) -> None:
     """Add a line to a section of a plan: 0 compares, 1 then, 2 else. Raises: BadRequest."""
     if not line.strip() or line.lstrip().startswith(b"#"):
@@ -191,7 +207,7 @@ def add(plan: Plan, section: int, line: bytes, is_etcdctl: bool = False) -> None
         plan.compare.append(_compare(split(line, punctuated=True, is_etcdctl=is_etcdctl)))
     elif section < len(SECTIONS):
         (plan.then if section == 1 else plan.otherwise).append(
-            _step(_words(line, punctuated=False, is_etcdctl=is_etcdctl), plan.warnings)
+            _step(_words(line, punctuated=False, is_etcdctl=is_etcdctl), is_etcdctl, plan.warnings)
         )
     else:
         raise BadRequest("a transaction has three sections, and this is a fourth: an empty line ends a section")
@@ -230,7 +246,7 @@ def _compare(words: Sequence[Word]) -> ops.Compare:
     return operation_fields.compare(target, _span(given, "key"), relation, operand)
 
 
-def _step(words: Iterator[Word], warnings: list[str]) -> TxnStep:
+def _step(words: Iterator[Word], is_etcdctl: bool, warnings: list[str]) -> TxnStep:
     """Parse an operation: its name, arguments and options. Add to `warnings`. Raises: BadRequest."""
     typed = next(words).text.decode(errors="replace")
     op = _SHORT_OPERATIONS.get(typed, typed)
@@ -247,21 +263,25 @@ def _step(words: Iterator[Word], warnings: list[str]) -> TxnStep:
     needed = 1 if typed == "del" else form.needed
     given = _arguments(words, positions, options | OPTIONS.get(typed, {}), needed)
     deleted = (given["key"], given[RANGE_END]) if typed == "del" and given.get(RANGE_END) else None
+    if deleted and not is_etcdctl:
+        raise BadRequest(f"del with two words would delete {_describe_deletion(*deleted)}")
+    if op == "delete" and ("end" in given or given.get("prefix")):
+        given.setdefault("key", b"")  # A variable without quotes that is not set leaves no word at all.
     if typed in OPTIONS:
         op, given = translated(typed, given)
     step = operation_fields.step(op, _span(given, next(iter(positions))))
     if deleted:
-        warnings.append(_describe_deletion(*deleted))
+        warnings.append(f"del with two words deletes {_describe_deletion(*deleted)}")
     return step
 
 
 def _describe_deletion(start: bytes, end: bytes) -> str:
-    """Return the warning for `del` with two words, which may have been meant as one key."""
+    """Describe what `del` with two words reaches. They may have been meant as one key."""
     first, last = (shown(key.decode(errors="backslashreplace")) for key in (start, end))
     extent = "to the last key" if end == b"\0" else f"up to but excluding {last}"
     return (
-        f"del with two words deletes every key from {first} {extent}. Put a key that has a space in quotes, as in"
-        ' del "my key". To delete a range without this warning, write del START --end END'
+        f'every key from {first} {extent}. Put a key that has a space in quotes, as in del "my key". To delete a range,'
+        " write del START --end END, or del START --from-key"
     )
 
 
@@ -348,7 +368,7 @@ def translated(op: str, given: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     if op == "put":
         return op, ours
     _select(ours)
-    if op == "del":
+    if op in ("del", "delete"):
         return "delete", ours
     if ours.keys() <= {"key"}:
         return op, ours
@@ -356,7 +376,10 @@ def translated(op: str, given: dict[str, Any]) -> tuple[str, dict[str, Any]]:
 
 
 def _select(ours: dict[str, Any]) -> None:
-    """Turn --from-key or a second key into `end`. For etcd, an empty end means one key, and a zero byte no bound."""
+    """Turn --from-key or a second key into `end`. For etcd, an empty end means one key, and a zero byte no bound.
+
+    An end of None has no bound on purpose, unlike an empty one.
+    """
     is_from_key, end = ours.pop("from_key", False), ours.pop(RANGE_END, b"")
     if not ours.get("prefix"):
         ours.pop("prefix", None)
@@ -365,7 +388,7 @@ def _select(ours: dict[str, Any]) -> None:
     if is_from_key and "key" not in ours:
         raise BadRequest("--from-key needs a key")
     if is_from_key or end:
-        ours["end"] = b"" if end == b"\0" else end
+        ours["end"] = None if is_from_key or end == b"\0" else end
 
 
 def _reading(ours: dict[str, Any]) -> dict[str, Any]:
