@@ -63,7 +63,7 @@ def test_forbid_tells_whether_anything_was_taken_back(call: Call, endpoints: str
         (["a/ --prefix"], "read", "write"),
         (["a/ --prefix", "a/ --end a/m", "a/n --end b", "a --prefix --access write"], "write", "read"),
         (["a/ --prefix", "a/ --end a/m", "a/m --end b"], "write", None),
-        (["a/ --prefix", "a --end="], "write", None),
+        (["a/ --prefix", "a --from-key"], "write", None),
         (["a/ --prefix --access read"], "both", None),
         (["a/ --prefix --access read"], "read", None),
         (["a/1 --access read"], "write", None),
