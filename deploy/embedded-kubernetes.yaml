@@ -25,8 +25,9 @@
 #   kubectl create job backup-now --from=cronjob/app-backup
 #   kubectl wait --for=condition=complete --timeout=10m job/backup-now && kubectl delete job/backup-now
 #
-# Fetch the newest backup. This needs no running node:
+# Fetch the newest backup into a private file. This needs no running node:
 #   kubectl scale deploy/app-backups --replicas=1 && kubectl rollout status deploy/app-backups
+#   install -m 600 /dev/null monday.db
 #   kubectl exec deploy/app-backups -c reader -- sh -c 'cat "$(ls /backups/*.db | tail -1)"' > monday.db
 #   kubectl scale deploy/app-backups --replicas=0
 #

@@ -43,8 +43,9 @@
 #   kubectl create job backup-now --from=cronjob/paxoskv-backup
 #   kubectl wait --for=condition=complete --timeout=10m job/backup-now && kubectl delete job/backup-now
 #
-# Fetch the newest backup. This needs no running node:
+# Fetch the newest backup into a private file. This needs no running node:
 #   kubectl scale deploy/paxoskv-backups --replicas=1 && kubectl rollout status deploy/paxoskv-backups
+#   install -m 600 /dev/null monday.db
 #   kubectl exec deploy/paxoskv-backups -c reader -- sh -c 'cat "$(ls /backups/*.db | tail -1)"' > monday.db
 #   kubectl scale deploy/paxoskv-backups --replicas=0
 #

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+from paxoskv.backup.destinations import NamedFile
 from paxoskv.backup.schema import SEAL_BYTES, BackupDamaged
 from paxoskv.backup.writer import BackupWriter, StateDamaged
 
@@ -17,7 +18,7 @@ _PADDING_BYTES = (32 - SEAL_BYTES) % 512
 
 def main(path: str, cluster: str, node: str) -> None:
     """Write the backup to `path`, or exit with the reason."""
-    draft = BackupWriter(Path(path), overwrite=True)
+    draft = BackupWriter(NamedFile(Path(path), overwrite=True))
     try:
         draft.begin()
         while data := sys.stdin.buffer.read(1 << 20):

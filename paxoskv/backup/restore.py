@@ -1,12 +1,8 @@
 """Creates the data directories of a new cluster from a backup.
 
 The new cluster has its own identity, so it refuses members and clients of the old one (P34). Revisions, lease numbers
-and session numbers continue GAP above those in the backup. No number issued after the backup is reused, and fencing
-tokens keep increasing (P27, P28). Sessions are not restored, so the retry of an earlier write gets an unknown outcome
-(P25). Leases keep their remaining time.
-
-A backup cannot know what an earlier restore has issued. The operator can therefore give the revision, and the other
-two numbers then start at least as high.
+and session numbers all continue from one number, which `first_revision` chooses. Sessions are not restored, so the
+retry of an earlier write gets an unknown outcome (P25). Leases keep their remaining time.
 """
 
 from __future__ import annotations
@@ -17,6 +13,7 @@ from pathlib import Path
 from shutil import rmtree
 from typing import Any
 
+from paxoskv.backup.first_revision import highest_number
 from paxoskv.backup.reader import Backup
 from paxoskv.backup.schema import BackupMetadata
 from paxoskv.backup.users_and_roles import features
@@ -40,8 +37,6 @@ from paxoskv.storage.identity import Identity
 from paxoskv.storage.journal_creation import create_journal
 from paxoskv.storage.lockfile import DirectoryLock
 
-GAP = 1_000_000_000
-
 
 async def found_node(
     backup: Backup,
@@ -49,16 +44,17 @@ async def found_node(
     cluster: str,
     node: int,
     limits: KvLimits,
+    revision: int,
     token: str | None = None,
-    revision: int | None = None,
 ) -> None:
     """Create the data directory of one founding member. All members get the same state.
 
-    token: the secret token of the new cluster, or None to omit the users. revision: where it starts.
+    revision: where the new cluster starts. token: its secret token, or None to omit the users.
     The journal is created first. It names the checkpoint that it continues, and no node starts without that checkpoint.
     Raises: BackupDamaged, StorageError.
     """
     facts = backup.facts
+    assert revision > highest_number(facts), f"{revision} was issued before"
     head = Head(facts.slot, Ballot(facts.ballot_round, 0))
     with DirectoryLock(directory):
         create_journal(directory, Identity.new(cluster, node), head)
@@ -66,18 +62,11 @@ async def found_node(
         await Checkpoints(Folder(directory)).save(head, _pieces(backup, limits, rights, cluster, revision))
 
 
-def first_revision(facts: BackupMetadata, chosen: int | None) -> int:
-    """Return the revision at which a restored cluster starts."""
-    assert chosen is None or chosen > facts.revision, "the revision would go backward"
-    return chosen or facts.revision + GAP
-
-
 async def _pieces(
-    backup: Backup, limits: KvLimits, rights: Permissions, cluster: str, revision: int | None
+    backup: Backup, limits: KvLimits, rights: Permissions, cluster: str, revision: int
 ) -> AsyncIterator[bytes]:
     facts = backup.facts
-    granted, opened = (max(count + GAP, revision or 0) for count in (facts.leases_granted, facts.sessions_opened))
-    counted = (first_revision(facts, revision), granted, opened)
+    counted = (revision, revision, revision)
     digests = backup.contents, backup.leases_digest
     head: dict[str, Any] = {"cluster": cluster}
     set_limits: tuple[int, ...] = ()

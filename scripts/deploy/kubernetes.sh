@@ -38,6 +38,7 @@ back_up_and_restore() {  # the name of the StatefulSet
     kubectl delete pvc "data-$1-0" "data-$1-1"
     kubectl scale "statefulset/$1" --replicas=3
     source fetch.sh
+    prints 600 stat -c %a monday.db
     source restore.sh
     source start.sh
     prints hello client get greeting

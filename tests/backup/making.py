@@ -6,7 +6,8 @@ from functools import cache
 from pathlib import Path
 from random import Random
 
-from paxoskv.backup.reader import Backup
+from paxoskv.backup.destinations import NamedFile
+from paxoskv.backup.reader import Backup, open_backup
 from paxoskv.backup.writer import BackupWriter
 from paxoskv.kv.snapshots.snapshot import SnapshotKind
 from paxoskv.kv.state_machine import Machine
@@ -15,6 +16,8 @@ from paxoskv.storage.checkpoint_framing import Framer, Head
 from tests.kv.logs import LIMITS, random_log
 
 CLUSTER = "0123456789abcdef0123456789abcdef"
+FIRST_REVISION = 18 * 10**14
+"""Where a restored cluster starts: a time in microseconds."""
 
 
 @cache
@@ -37,7 +40,7 @@ def sent(machine: Machine, form: SnapshotKind = SnapshotKind.WHOLE) -> bytes:
 
 def write(path: Path, state: bytes, random: Random | None = None, *, overwrite: bool = False) -> Backup:
     """Write a backup of what was sent, in portions of random sizes if `random` is given."""
-    draft = BackupWriter(path, overwrite)
+    draft = BackupWriter(NamedFile(path, overwrite))
     try:
         draft.begin()
         at = 0
@@ -45,6 +48,7 @@ def write(path: Path, state: bytes, random: Random | None = None, *, overwrite: 
             size = random.randint(1, 3000) if random else len(state)
             draft.take(state[at : at + size])
             at += size
-        return draft.finish(CLUSTER, 2)
+        draft.finish(CLUSTER, 2)
     finally:
         draft.discard()
+    return open_backup(path)

@@ -12,7 +12,7 @@ import pytest
 
 import paxoskv
 from paxoskv.backup.reader import Backup, open_backup
-from paxoskv.backup.restore import GAP, NotEmpty, found_node, whole_or_nothing
+from paxoskv.backup.restore import NotEmpty, found_node, whole_or_nothing
 from paxoskv.backup.users_and_roles import packed, unpacked
 from paxoskv.kv import commands, operations, permissions, replies
 from paxoskv.kv.members import VOTER, Member
@@ -38,7 +38,7 @@ from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import NEWEST, Checkpoints
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.journal import Journal
-from tests.backup.making import machine_of, sent, write
+from tests.backup.making import FIRST_REVISION, machine_of, sent, write
 from tests.kv.driver import Driver
 from tests.nodes import Running, running
 from tests.support import LOOPBACK, PortLease, eventually
@@ -52,7 +52,7 @@ def founder(directory: Path, node: int) -> NodeConfig:
 
 async def founded(backup: Backup, config: NodeConfig) -> Machine:
     """What a founder finds at its first start."""
-    await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits)
+    await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits, FIRST_REVISION)
     return await started(config)
 
 
@@ -73,7 +73,7 @@ async def test_all_founders_begin_with_the_same_state(tmp_path: Path, seed: int)
     assert first.digest() == second.digest()
     assert first.query(Query(b"", b"")).records == old.query(Query(b"", b"")).records
     assert first.list_leases(0, 99) == old.list_leases(0, 99)
-    assert (first.revision, first.applied_slot, first.now_ms) == (old.revision + GAP, old.applied_slot, old.now_ms)
+    assert (first.revision, first.applied_slot, first.now_ms) == (FIRST_REVISION, old.applied_slot, old.now_ms)
     assert first.sessions == 0
 
 
@@ -166,7 +166,7 @@ async def test_users_come_along_but_no_token_does(tmp_path: Path) -> None:
     assert b"the old secret" not in (tmp_path / "backup").read_bytes()
 
     config = founder(tmp_path / "1", 1)
-    await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits, "token")
+    await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits, FIRST_REVISION, "token")
     new = (await started(config)).rights
     assert (new.users, new.roles, new.owners) == (old.users, old.roles, old.owners)
     assert new.secret not in (b"", old.secret, backup.rights.secret)
@@ -186,7 +186,7 @@ def test_malformed_users_and_roles_are_refused() -> None:
 async def test_a_founder_without_its_state_does_not_start(tmp_path: Path) -> None:
     """Two founders that lost it, after a crash while they were made, would begin again with slot 1."""
     backup, config = write(tmp_path / "backup", sent(machine_of(1))), founder(tmp_path / "1", 1)
-    await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits)
+    await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits, FIRST_REVISION)
     (config.directory / NEWEST).unlink()
     with pytest.raises(JournalCorrupt, match="Copy the file checkpoint from another member"):
         await started(config)
@@ -243,7 +243,7 @@ async def test_a_cluster_lives_on_and_its_old_clients_are_refused(tmp_path: Path
         late = await kv.put("late", "never seen again")
         with pytest.raises(FileExistsError):
             await kv.backup(path)
-    await found_node(open_backup(path), new.directory, new.cluster_id, 1, new.kv_limits)
+    await found_node(open_backup(path), new.directory, new.cluster_id, 1, new.kv_limits, FIRST_REVISION)
     async with running(new):
         with pytest.raises(
             paxoskv.ProtocolMismatch, match=f"belongs to cluster {new.cluster_id}, not {old.cluster_id}"
@@ -279,7 +279,7 @@ async def test_an_odd_founder_takes_no_part_and_nothing_acknowledged_is_lost(
     monday, later = (write(tmp_path / f"backup{seed}", sent(machine_of(seed))) for seed in (1, 2))
     for config, backup in zip(configs, (monday, monday, later), strict=True):
         if not config.bootstrap:
-            await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits)
+            await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits, FIRST_REVISION)
     nodes = [Running(config) for config in configs]
     try:
         async with paxoskv.connect(places[:2], timeout_s=30) as kv:

@@ -11,9 +11,11 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from paxoskv.backup.destinations import SUFFIX, NamedFile
 from paxoskv.backup.reader import open_backup
 from paxoskv.backup.rotation import name_at, rotate
-from paxoskv.backup.writer import LOCK_SUFFIX, SUFFIX, BackupWriter
+from paxoskv.backup.writer import BackupWriter
+from paxoskv.internal import draft_names
 from paxoskv.kv import backup_job
 from paxoskv.kv.job_reports import BAD_STATES, StoredJob
 from paxoskv.kv.jobs import parse_record
@@ -22,6 +24,7 @@ from paxoskv.kv.state_machine import Machine
 from tests.backup.making import sent, write
 
 DAY_S = 86_400
+LOCK_SUFFIX = SUFFIX + draft_names.LOCK_SUFFIX
 START_S = 1_800_000_000 // DAY_S * DAY_S + 3 * 3600
 STATE = sent(Machine(KvLimits()))
 
@@ -152,7 +155,7 @@ async def test_another_failure_deletes_nothing(tmp_path: Path) -> None:
 
 
 async def test_the_draft_of_a_running_backup_stays(tmp_path: Path) -> None:
-    running = BackupWriter(tmp_path / name_at(START_S), overwrite=False)
+    running = BackupWriter(NamedFile(tmp_path / name_at(START_S), overwrite=False))
     running.begin()
     assert await Schedule(tmp_path).run(START_S + DAY_S)
     running.take(STATE)

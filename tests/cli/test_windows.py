@@ -18,6 +18,7 @@ from types import SimpleNamespace
 import pytest
 
 import paxoskv.testing
+from paxoskv.backup.reader import open_backup
 from paxoskv.cli.app import COMMANDS, UNIX_ONLY
 from paxoskv.cli.diagnose.sysdump import versions
 from tests.cli.conftest import PIPE, Process, ending, line
@@ -93,7 +94,9 @@ async def test_a_backup_goes_into_a_pipe_and_leaves_no_copy(
 ) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     code, out, _ = await outcome("backup", "-", endpoints=endpoints)
-    assert (code, out.startswith(b"SQLite format 3"), os.listdir(tmp_path)) == (0, True, [])
+    assert (code, os.listdir(tmp_path)) == (0, [])
+    (tmp_path / "backup").write_bytes(out)
+    assert open_backup(tmp_path / "backup").size_bytes == len(out)
 
 
 async def test_top_prints_samples(endpoints: str) -> None:

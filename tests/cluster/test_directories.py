@@ -15,7 +15,7 @@ import pytest
 import paxoskv
 from paxoskv.backup.restore import found_node
 from paxoskv.node.config import NodeConfig
-from tests.backup.making import machine_of, sent, write
+from tests.backup.making import FIRST_REVISION, machine_of, sent, write
 from tests.cluster.clusters import Cluster, Node, votes_in, wipe
 from tests.support import LOOPBACK, PortLease, eventually
 
@@ -89,7 +89,9 @@ async def test_a_running_node_writes_its_checkpoint_again_when_it_is_removed(nod
         node=1, directory=node.directory, cluster={1: f"{LOOPBACK}:{node.peer_port}"}, cluster_token="t"
     )
     state = machine_of(1)
-    await found_node(write(tmp_path / "backup", sent(state)), node.directory, config.cluster_id, 1, config.kv_limits)
+    await found_node(
+        write(tmp_path / "backup", sent(state)), node.directory, config.cluster_id, 1, config.kv_limits, FIRST_REVISION
+    )
     node.start("--cluster-token=t")
     files = [node.directory / "checkpoint", node.directory / "checkpoint.old"]
     await node.serves()

@@ -16,6 +16,7 @@ from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client.admin.members import ADD, MOVE, change
 from paxoskv.embedded import node_supervisor
 from paxoskv.storage.lockfile import holder
+from tests.backup.making import FIRST_REVISION
 from tests.certificates import Certificates
 from tests.embedded.conftest import PATIENCE_S
 from tests.support import eventually
@@ -152,7 +153,15 @@ async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replica
     await replicas.stop(0, 1, 2, wipe=True)
     cluster = ",".join(f"{node}={address}" for node, address in enumerate(replicas.members[:3], start=1))
     for index in range(3):
-        flags = ("--node", str(index + 1), "--cluster", cluster, "--cluster-token", "second")
+        flags = (
+            "--node",
+            str(index + 1),
+            "--cluster",
+            cluster,
+            "--cluster-token",
+            "second",
+            f"--revision={FIRST_REVISION}",
+        )
         await replicas.command("restore", backup, "--dir", replicas.root / str(index), *flags)
     await replicas.start(0, 1, 2)
     assert (await replicas.kv[1].get("k")).value == b"kept"

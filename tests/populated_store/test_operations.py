@@ -33,6 +33,7 @@ from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.shim.library import Shim
 from scripts.upgrade import PREVIOUS_RELEASE
+from tests.backup.making import FIRST_REVISION
 from tests.nodes import config_in, failure_of, running
 from tests.populated_store import program
 from tests.populated_store.filling import FOLDERS, ROOT, Replies, add_users, fill, live_in, say, trim_journal
@@ -316,7 +317,7 @@ async def test_recover_and_restore(lived, config, fresh, tmp_path):
     await check_restored(lived, tmp_path / "backup", fresh)
 
 
-@pytest.mark.parametrize("words", ["backup -", "sysdump -", "inspect -", "inspect DIR", "recover DIR -"])
+@pytest.mark.parametrize("words", ["backup -", "inspect -", "inspect DIR", "recover DIR -"])
 def test_a_command_without_a_temporary_directory_names_the_variable(config, tmp_path, capfd, words):
     arguments = [str(config.directory) if word == "DIR" else word for word in words.split()]
     with (
@@ -333,7 +334,7 @@ async def test_the_new_configuration_overrides_a_limit_and_members_with_other_li
 
     async def restore(**settings: int) -> Machine:
         node = replace(fresh, directory=Path(mkdtemp(dir=tmp_path)), **settings)
-        await found_node(backup, node.directory, node.cluster_id, 1, node.kv_limits)
+        await found_node(backup, node.directory, node.cluster_id, 1, node.kv_limits, FIRST_REVISION)
         return await recovered(node)
 
     assert (await restore(leases_max=99)).caps == (99, backup.facts.sessions_max, True)

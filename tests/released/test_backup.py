@@ -11,7 +11,7 @@ import pytest
 
 from paxoskv import connect
 from paxoskv.backup.reader import open_backup
-from paxoskv.backup.restore import GAP, found_node
+from paxoskv.backup.restore import found_node
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.state_machine import Machine
 from paxoskv.node.config import NodeConfig
@@ -21,6 +21,7 @@ from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import XXH64_BYTES_MIN
 from scripts.upgrade import COMMITS, PATIENCE_S, SWITCHED
+from tests.backup.making import FIRST_REVISION
 from tests.nodes import config_in, running
 from tests.released.history import earlier_release, versions
 from tests.support import eventually
@@ -33,14 +34,15 @@ async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name:
     held = json.loads((HERE / f"{name}.json").read_text())
     backup = open_backup(HERE / name)
     config = NodeConfig(node=1, directory=tmp_path, cluster={1: "127.0.0.1:7399"}, cluster_token="new")
-    await found_node(backup, tmp_path, config.cluster_id, 1, config.kv_limits)
+    await found_node(backup, tmp_path, config.cluster_id, 1, config.kv_limits, FIRST_REVISION)
+    assert backup.facts.revision == held["revision"]
     journal = await Journal.open(tmp_path, config.cluster_id, 1)
     machine = await recover(config, journal, Checkpoints(Folder(tmp_path)), lambda: Machine(config.kv_limits))
     await journal.close()
     records = machine.query(Query(b"", b"")).records
     assert {key.hex(): [value.hex(), *numbers] for key, (value, *numbers) in records} == held["keys"]
     assert [[lease.lease, lease.ttl_ms] for lease in machine.list_leases(0, 99)] == held["leases"]
-    assert (machine.revision, machine.applied_slot) == (held["revision"] + GAP, held["slot"])
+    assert (machine.revision, machine.applied_slot) == (FIRST_REVISION, held["slot"])
 
 
 @pytest.mark.long

@@ -45,15 +45,15 @@ def test_an_export_can_be_imported(command, laptop, kv):
     assert kv.get("moved/binary").value == BINARY
 
 
-@pytest.mark.parametrize(("mode", "is_private"), [(0o600, True), (0o644, False)])
-def test_a_replaced_file_keeps_its_readers(command, laptop, kv, mode, is_private):
+@pytest.mark.parametrize("mode", [0o600, 0o644])
+def test_an_export_is_private_whatever_it_replaces(command, laptop, kv, mode):
     kv.put("exported", "")
     file = laptop.directory / "keys.jsonl"
     file.touch()
     file.chmod(mode)
     command("export", "--file", file.name)
     assert b"exported" in file.read_bytes()
-    assert bool(file.stat().st_mode & stat.S_IROTH) != is_private
+    assert not file.stat().st_mode & stat.S_IROTH
 
 
 def test_backups_go_to_a_pipe_and_to_a_folder(command, laptop, kv):

@@ -14,10 +14,12 @@ from typing import Literal
 
 import click
 
+from paxoskv.backup.destinations import Destination
 from paxoskv.backup.rotation import name_at, rotate
 from paxoskv.backup.schema import BackupDamaged
+from paxoskv.cli.backups.standard_streams import destination_of
 from paxoskv.cli.common.async_runner import connected, run_loop
-from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, print_written, written_to
+from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, print_written
 from paxoskv.cli.common.failures import CORRUPT, DONE, USAGE, Failure, UsageFailure, unwritable
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
@@ -61,7 +63,7 @@ def backup_command(
 
     \b
       paxoskv backup monday.db
-      paxoskv backup - | gzip > monday.db.gz
+      (umask 077; paxoskv backup - | gzip > monday.db.gz)
       paxoskv backup --keep-days 14 /mnt/backups
 
     --keep-days is for a daily schedule. It records each run as the job paxoskv-backup.keep-days, so that `doctor` warns
@@ -81,12 +83,12 @@ def backup_command(
     def warn(text: str) -> None:
         progress.print(advice("warning: {}", text))
 
-    async def back_up(file: Path, kv: Client) -> BackupResult:
-        save = partial(kv.backup, file, overwrite=overwrite, consistency=consistency, progress=show)
-        return await (_recorded(kv, rotate(file, keep_days, save, warn), warn) if keep_days else save())
+    async def back_up(file: Destination, kv: Client) -> BackupResult:
+        save = partial(kv._backup, file, consistency, show)
+        return await (_recorded(kv, rotate(path, keep_days, save, warn), warn) if keep_days else save())
 
     try:
-        with _warnings_to(warn), _explained(path, consistency), written_to(path, client.as_json) as file:
+        with _warnings_to(warn), _explained(path, consistency), destination_of(path, overwrite, client.as_json) as file:
             made = run_loop(connected(client, partial(back_up, file)))
     finally:
         progress.end()

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
 from pathlib import Path
+from typing import BinaryIO
 
-from paxoskv.backup.reader import Backup, open_backup
+from paxoskv.backup.reader import Backup, Connect, connect_to, read_backup
 from paxoskv.backup.restore import NotEmpty
 from paxoskv.backup.schema import BackupDamaged, NotABackup
-from paxoskv.cli.common.atomic_files import STANDARD_STREAM, read_from
+from paxoskv.cli.backups.standard_streams import copy_of_input
+from paxoskv.cli.common.atomic_files import STANDARD_STREAM
 from paxoskv.cli.common.failures import CORRUPT, Failure, UsageFailure
 from paxoskv.cli.migration.import_formats import name_of
 from paxoskv.internal.advice import advice
@@ -38,23 +41,29 @@ def opened(path: Path, command: str) -> Iterator[Backup]:
 
     command: the paxoskv command that was given `path`.
     """
-    with explained(path), read_from(path) as file:
-
-        def named(error: Exception) -> str:
-            return str(error).replace(str(file), "standard input") if path == STANDARD_STREAM else str(error)
-
+    with explained(path), ExitStack() as held:
+        name, file, connect = _open(path, held)
         try:
-            yield open_backup(file)
+            backup = read_backup(name, file, connect)
         except NotABackup as error:
-            raise UsageFailure(advice("{}{}", named(error), _what_else(file, command))) from None
-        except BackupDamaged as error:
-            raise BackupDamaged(named(error)) from None
+            raise UsageFailure(advice("{}{}", str(error), _what_else(file, command))) from None
+        yield backup
 
 
-def _what_else(path: Path, command: str) -> str:
+def _open(path: Path, held: ExitStack) -> tuple[Path, BinaryIO, Connect]:
+    """Return the arguments of `read_backup`. Raises: Failure, OSError."""
+    if path == STANDARD_STREAM:
+        copy = held.enter_context(copy_of_input())
+        return Path("standard input"), copy.stream, partial(nullcontext, copy.connection)
+    if path.is_fifo():
+        raise UsageFailure(f"{path} is a pipe. Send the backup to standard input, and give - as its name")
+    return path, held.enter_context(path.open("rb")), partial(connect_to, path)
+
+
+def _what_else(file: BinaryIO, command: str) -> str:
     """Return a hint about a file that is not a backup. Raises: OSError."""
-    with path.open("rb") as file:
-        beginning = file.read(64)
+    file.seek(0)
+    beginning = file.read(64)
     if not beginning:
         return ". It is empty: check that the commands that wrote it succeeded"
     if name := name_of(beginning, command):

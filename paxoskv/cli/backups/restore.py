@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
+import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
@@ -12,8 +13,9 @@ from typing import Any
 
 import click
 
+from paxoskv.backup.first_revision import FROM_THE_CLOCK, UnsafeRevision, first_revision
 from paxoskv.backup.reader import Backup
-from paxoskv.backup.restore import first_revision, found_node, whole_or_nothing
+from paxoskv.backup.restore import found_node, whole_or_nothing
 from paxoskv.cli.backups.error_messages import opened
 from paxoskv.cli.common.atomic_files import FileName
 from paxoskv.cli.common.failures import DONE, UsageFailure
@@ -32,9 +34,6 @@ DEFAULT_TOKEN = NodeConfig.__dataclass_fields__["cluster_token"].default
 
 REVISION_MAX = 1 << 60
 """Lease numbers start at the revision too, and those from 2**62 on mean a key's own TTL."""
-
-SAFE_REVISION = "--revision $(date +%s)000000"
-"""The time in microseconds. No cluster writes a million times a second, so no earlier one has come that far."""
 
 
 @click.command("restore")
@@ -57,7 +56,7 @@ SAFE_REVISION = "--revision $(date +%s)000000"
     "--revision",
     type=click.IntRange(1, REVISION_MAX),
     metavar="N",
-    help="The new cluster's first revision, the same for all members (default: the backup's plus one billion).",
+    help="The new cluster's first revision, the same for all members (default: the time in microseconds).",
 )
 @click.option("--without-users", is_flag=True, help="Omit users and roles, so that all clients have full access.")
 @output_option
@@ -77,15 +76,15 @@ def restore_command(
     A FILE of - is standard input. The new cluster refuses nodes and clients of the old one.
 
     \b
-      paxoskv restore FILE --dir D                     3 nodes on this machine: then `paxoskv cluster up --dir D`
-      paxoskv restore FILE --config node1.toml         a single node: then `paxoskv node --config node1.toml`
+      paxoskv restore FILE --dir D                    3 nodes on this machine: then `paxoskv cluster up --dir D`
+      paxoskv restore FILE --config F --revision N    a single node: then `paxoskv node --config F`
 
-    Client sessions are not restored. Leases keep their remaining time. The new cluster must start above every revision
-    that was ever issued, or it issues old fencing tokens again. The default is enough only for a first restore. The
-    time in microseconds is always enough. Compute it once, and give the same number to every node:
+    Client sessions are not restored. Leases keep their remaining time. The revision starts at the time in microseconds,
+    so new fencing tokens are higher than all earlier ones. Nodes that are restored one by one need the same number.
+    Compute it once for each restore:
 
     \b
-      --revision $(date +%s)000000
+      N=$(date +%s)000000
 
     See `paxoskv docs backup`.
     """
@@ -95,16 +94,17 @@ def restore_command(
             "--nodes and --base-port are for a local cluster, and cannot be used to restore a single node"
         )
     with interruptible(), opened(path, "restore") as backup:
-        _refuse_if_backward(revision, backup.facts.revision)
-        found = partial(_found, backup, without_users, revision)
         if is_founder:
             config = _founder(backup, {"dir": None if directory is None else str(directory), **founder}, file)
+            first = _first_revision(backup, revision, is_whole_cluster=len(config.cluster) == 1)
             with whole_or_nothing(config.directory, COMMAND):
-                asyncio.run(found(config))
+                asyncio.run(_found(backup, without_users, first, config))
                 save_charter(config.directory / RESTORED_NAME, config)
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
             following = "when all nodes are restored, start them without --bootstrap"
         else:
+            first = _first_revision(backup, revision, is_whole_cluster=True)
+            found = partial(_found, backup, without_users, first)
             layout = _local(directory or Path(DEFAULT_DIRECTORY), nodes, base_port, found)
             config = create_and_preflight.read_config(layout, 1)
             count = len(layout.nodes)
@@ -112,9 +112,9 @@ def restore_command(
             up = command_line("paxoskv cluster up", dir=layout.directory)
             following = f"start {'it' if count == 1 else 'them'} with: {up}"
     facts = backup.facts
-    _warn_if_low(revision, default=first_revision(facts, None))
+    _warn_if_low(first, backup)
     if as_json:
-        counted = {"revision": first_revision(facts, revision), "keys": facts.keys, "leases": facts.leases}
+        counted = {"revision": first, "keys": facts.keys, "leases": facts.leases}
         counted["users"] = 0 if without_users else facts.users
         print_document({**made, "cluster": config.cluster_id, **counted})
     else:
@@ -123,21 +123,21 @@ def restore_command(
     return DONE
 
 
-def _refuse_if_backward(revision: int | None, saved: int) -> None:
-    if revision is not None and revision <= saved:
-        raise UsageFailure(
-            f"--revision must be above the revision of the backup, {saved}, and above all that the old cluster has"
-            f" issued since. Use {SAFE_REVISION}, with the same number for every node"
-        )
+def _first_revision(backup: Backup, chosen: int | None, *, is_whole_cluster: bool) -> int:
+    try:
+        return first_revision(backup.facts, chosen, time.time_ns() // 1000, is_whole_cluster)
+    except UnsafeRevision as error:
+        raise UsageFailure(str(error)) from None
 
 
-def _warn_if_low(revision: int | None, default: int) -> None:
-    if revision is not None and revision < default:
+def _warn_if_low(revision: int, backup: Backup) -> None:
+    """Such a revision is not refused, because it is the way to restore a backup whose time is wrong."""
+    if revision < backup.facts.taken_at_us:
         print_message(
-            f"warning: --revision {revision} is below the default, {default}. If the old cluster has reached that"
-            " revision, the new one issues its fencing tokens again, and a former holder of a lock can overwrite the"
-            f" work of a new one. To be safe, remove the new directory and restore again with {SAFE_REVISION}, using"
-            " the same number for every node"
+            f"warning: --revision {revision} is below the backup's time in microseconds. If an earlier cluster has"
+            " reached that revision, the new one issues its fencing tokens again, and a former holder of a lock can"
+            " overwrite the work of a new one. To be safe, remove the new directory, compute"
+            f" {FROM_THE_CLOCK} once, and restore every node with that number"
         )
 
 
@@ -165,6 +165,6 @@ def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) ->
     return config
 
 
-async def _found(backup: Backup, without_users: bool, revision: int | None, config: NodeConfig) -> None:
+async def _found(backup: Backup, without_users: bool, revision: int, config: NodeConfig) -> None:
     token = None if without_users else config.cluster_token
-    await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits, token, revision)
+    await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits, revision, token)

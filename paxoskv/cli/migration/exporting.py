@@ -21,13 +21,14 @@ from paxoskv.cli.migration.export_stream import ExportStream
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
 from paxoskv.internal.advice import advice
+from paxoskv.internal.file_modes import Content
 
 Write = Callable[[str], object]
 
 
 @click.command("export")
 @click.argument("prefix", default="")
-@click.option("--file", "path", type=FileName(takes_stream=True), help="Write to FILE instead of stdout.")
+@click.option("--file", "path", type=FileName(takes_stream=True), help="Write to a private FILE instead of stdout.")
 @client_options()
 def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int:
     """Print the keys that start with PREFIX, or all keys, as JSON Lines for `paxoskv import`.
@@ -45,8 +46,7 @@ def export_command(client: ClientOptions, prefix: str, path: Path | None) -> int
         if path in (None, STANDARD_STREAM):
             _print(client, os.fsencode(prefix), progress)
             return DONE
-        with replaced(path) as file:
-            keys, revision = perform(client, lambda kv: _write(kv, os.fsencode(prefix), file.write, progress))
+        keys, revision = perform(client, lambda kv: _save(kv, os.fsencode(prefix), path, progress))
     except Compacted as error:
         raise Failure(
             NOT_MET,
@@ -80,6 +80,12 @@ def _print(client: ClientOptions, prefix: bytes, progress: ProgressLine) -> None
                 stream.finish()
         raise
     stream.finish()
+
+
+async def _save(kv: Client, prefix: bytes, path: Path, progress: ProgressLine) -> tuple[int, int]:
+    """Export to a file. The draft is gone before the client closes, which a second signal may cut short."""
+    with replaced(path, Content.CONFIDENTIAL) as file:
+        return await _write(kv, prefix, file.write, progress)
 
 
 async def _write(kv: Client, prefix: bytes, write: Write, progress: ProgressLine) -> tuple[int, int]:

@@ -9,7 +9,7 @@ client() { paxoskv --timeout 60 "$@"; }
 scp() { mkdir -p "${!#}" && cp "${@:1:$#-1}" "${!#}"; }  # the folder root@ADDRESS: stands for a machine's home
 groupadd() { command groupadd --force "$@"; }
 backups() { find /var/lib/paxoskv-backups/ -name '20*.db' | wc -l; }
-fetch_backup() { install -m 0644 "$(ls /var/lib/paxoskv-backups/*.db | tail -1)" monday.db; }
+fetch_backup() { install -m 0600 "$(ls /var/lib/paxoskv-backups/*.db | tail -1)" monday.db; }
 
 on_each_machine() {  # a script
     local pids=() pid
@@ -102,6 +102,7 @@ embedded_nodes() (
     prints 1 backups
     echo "ok  the unit writes to $(findmnt -no FSTYPE /var/lib/paxoskv-backups)"
     fetch_backup
+    chown app monday.db
     client put greeting later
     systemctl stop app-{1,2,3}
     paxoskv recover /srv/3 /var/lib/paxoskv-backups/rescued.db

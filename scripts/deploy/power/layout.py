@@ -10,6 +10,8 @@ OLD, NEW = 3, 4
 SUCCESSORS = (1, 2, NEW)
 FIRST, RESTORED = "first", "restored"
 """The tokens of the cluster that is bootstrapped, and of the one that is restored from its last backup."""
+RESTORED_REVISION = 1 << 52
+"""Where the restored cluster starts. It is not the time, because a replay must repeat the recorded restore exactly."""
 SLOW_TIMERS = {"heartbeat_s": 0.5, "election_timeout_s": 8.0, "election_jitter_s": 4.0}
 """An emulated leader can be busy for seconds, while the clock of an idle follower runs at full speed."""
 
@@ -50,7 +52,8 @@ def replace_command(timeout_s: float) -> str:
 
 def restore_command(backup: str, node: int) -> str:
     """Return the command that restores a node."""
-    return f"restore {backup} --dir {directory(RESTORED, node)} {_founder(RESTORED, node)}"
+    founder = f"--dir {directory(RESTORED, node)} {_founder(RESTORED, node)}"
+    return f"restore {backup} {founder} --revision {RESTORED_REVISION}"
 
 
 def _founder(token: str, node: int) -> str:

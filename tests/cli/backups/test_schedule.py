@@ -124,6 +124,6 @@ def test_a_stale_backup_is_suggested_once_and_only_if_it_may_help(run, tmp_path,
     def fail(*_: object, **__: object) -> None:
         raise error("trouble")
 
-    monkeypatch.setattr(Client, "backup", fail)
+    monkeypatch.setattr(Client, "_backup", fail)
     failed = run(f"backup {tmp_path}/monday.db")
     assert (failed.code, failed.err.count("--consistency stale")) == (3, hints)

@@ -48,13 +48,11 @@ def fail(monkeypatch, name, code):
     monkeypatch.setattr(os, name, refuse, raising=False)
 
 
-@pytest.mark.parametrize(
-    ("command", "new_mode"), [("export --file", 0o644), ("backup --overwrite", 0o600), ("sysdump --overwrite", 0o600)]
-)
-def test_a_command_keeps_the_mode_of_the_file_that_it_replaces(command, new_mode, paxoskv_node, tmp_path):
+@pytest.mark.parametrize("command", ["export --file", "backup --overwrite", "sysdump --overwrite"])
+def test_a_command_keeps_the_mode_of_the_file_that_it_replaces(command, paxoskv_node, tmp_path):
     path = tmp_path / "output"
     words = [*command.split(), str(path), "--endpoints", paxoskv_node.endpoints]
-    assert (run(words), mode_of(path)) == (DONE, new_mode)
+    assert (run(words), mode_of(path)) == (DONE, 0o600)
     for mode in (0o600, 0o660):
         path.write_text("old")
         path.chmod(mode)
