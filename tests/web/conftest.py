@@ -13,10 +13,12 @@ import pytest_asyncio
 
 import paxoskv
 from paxoskv.client.admin import users
-from paxoskv.kv import permissions
+from paxoskv.client.transport import reply_validation
+from paxoskv.kv import commands, permissions
 from paxoskv.launcher.ports import HTTP_PORT_OFFSET
 from paxoskv.net import passwords
 from paxoskv.web.entry_encoding import to_id
+from tests.backup.making import FIRST_REVISION
 from tests.cluster.clusters import Cluster
 from tests.security import security as security
 from tests.support import LOOPBACK, PortLease
@@ -88,9 +90,10 @@ async def standing(directory: Path, nodes: int) -> AsyncIterator[Stage]:
 async def stage(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Stage]:
     """What all tests of the page share: each uses keys of its own, and leaves the nodes whole.
 
-    Of two nodes: without the other one, none leads.
+    Of two nodes: without the other one, none leads. Its revisions are as large as those of a restored cluster.
     """
     async with standing(tmp_path_factory.mktemp("stage"), nodes=2) as stage:
+        await stage.kv._write(reply_validation.write_answer, commands.raise_revision, FIRST_REVISION)
         yield stage
 
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import click
 
-from paxoskv.backup.schema import BackupMetadata
-from paxoskv.backup.writer import BackupWriter
+from paxoskv.backup.writer import BackupWriter, Written
 from paxoskv.cli.backups.error_messages import explained
 from paxoskv.cli.backups.inspect import check_directory, configuration_of
-from paxoskv.cli.common.atomic_files import FileName, print_written, written_to
+from paxoskv.cli.backups.standard_streams import destination_of
+from paxoskv.cli.common.atomic_files import FileName, print_written
 from paxoskv.cli.common.failures import CORRUPT, DONE, Failure
 from paxoskv.cli.common.options import output_option
 from paxoskv.cli.common.output import count_text, print_document, print_message
@@ -41,10 +41,9 @@ def recover_command(directory: Path, path: Path, as_json: bool, file: Path | Non
     is 5.
     """
     found = _rescued(directory, file)
-    with interruptible(), explained(path), written_to(path, as_json) as whole:
-        draft = BackupWriter(whole, overwrite)
-        facts = _write(found, draft)
-    for warning in draft.warnings:
+    with interruptible(), explained(path), destination_of(path, overwrite, as_json) as destination:
+        facts, _, warnings = _write(found, BackupWriter(destination))
+    for warning in warnings:
         print_message(f"warning: {warning}")
     if as_json:
         counted = {"revision": facts.revision, "keys": facts.keys, "leases": facts.leases}
@@ -77,7 +76,7 @@ def _rescued(directory: Path, file: Path | None) -> Rescued:
             raise Failure(CORRUPT, "corrupt", f"nothing was recovered: {error}") from None
 
 
-def _write(found: Rescued, draft: BackupWriter) -> BackupMetadata:
+def _write(found: Rescued, draft: BackupWriter) -> Written:
     """Write the state as a node would send it to a client that asks for a backup."""
     framer = Framer()
     try:
@@ -85,6 +84,6 @@ def _write(found: Rescued, draft: BackupWriter) -> BackupMetadata:
         draft.take(framer.begin(Head(found.machine.applied_slot, found.promised)))
         for piece in chain(found.machine.snapshot(SnapshotKind.CONTENTS), [b""]):
             draft.take(b"".join(framer.add(piece)))
-        return draft.finish(found.identity.cluster, found.identity.node).facts
+        return draft.finish(found.identity.cluster, found.identity.node)
     finally:
         draft.discard()

@@ -17,7 +17,7 @@ import pytest
 
 from paxoskv import testing
 from paxoskv.backup.reader import open_backup
-from paxoskv.backup.restore import GAP, found_node
+from paxoskv.backup.restore import found_node
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.offline_inspection import identity_of
 from paxoskv.node.process.state_salvage import rescue
@@ -28,7 +28,7 @@ from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.identity import FORMATS, encode_identity
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
-from tests.backup.making import machine_of, sent, write
+from tests.backup.making import FIRST_REVISION, machine_of, sent, write
 from tests.cli.conftest import Call
 
 pytestmark = pytest.mark.usefixtures("both_formats")
@@ -58,7 +58,7 @@ async def restored(tmp_path: Path) -> Path:
     """A founder that has never started: a checkpoint, and a journal that continues it."""
     backup = write(tmp_path / "backup", sent(machine_of(1)))
     config = NodeConfig(node=1, directory=tmp_path / "node1", cluster={1: "127.0.0.1:7399"}, cluster_token="new")
-    await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits)
+    await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits, FIRST_REVISION)
     return config.directory
 
 
@@ -86,7 +86,7 @@ def test_recover_makes_a_backup_from_a_single_surviving_node(call: Call, crashed
     assert call("recover", str(crashed), str(path)).code == 2, "the file exists"
     assert "chosen: slots up to" in call("recover", str(crashed), str(path), "--overwrite").out.decode()
     path.chmod(0o644)
-    assert f"warning: everybody can read {path}" in call("recover", str(crashed), str(path), "--overwrite").err
+    assert (call("recover", str(crashed), str(path), "--overwrite").err, path.stat().st_mode & 0o777) == ("", 0o600)
 
 
 def test_inspect_describes_the_data_directory_of_an_earlier_release(call: Call) -> None:
@@ -113,7 +113,7 @@ def test_a_restored_directory_has_its_checkpoint(call: Call, restored: Path) -> 
     told = call("inspect", str(restored), "-o", "json").document
     machine = machine_of(1)
     assert told["sound"], told
-    assert (told["revision"], told["keys"]) == (machine.revision + GAP, machine.keys)
+    assert (told["revision"], told["keys"]) == (FIRST_REVISION, machine.keys)
     assert [(one["file"], one["slot"]) for one in told["checkpoints"]] == [(NEWEST, machine.applied_slot)]
 
 
