@@ -1,4 +1,4 @@
-"""Reports the fields of a typed value that do not come back from JSON as they were written.
+"""Refuses a typed value that would lose a field in JSON, and reports the fields that come back converted.
 
 A plain `!=` would also report objects without `__eq__`, private attributes, NaN, and input that the class is meant to
 convert, such as a list for a set. The comparison runs the application's code, and passes over any part that raises.
@@ -6,34 +6,36 @@ convert, such as a list for a set. The comparison runs the application's code, a
 
 from __future__ import annotations
 
-import dataclasses
 import marshal
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from datetime import datetime
 from enum import Enum
-from functools import lru_cache
 from os import PathLike
 from typing import Any
 
 import msgspec
 
+from paxoskv.client.class_fields import MISSING, excluded_fields, field_names, field_value, is_unread
 from paxoskv.client.safe_logging import Log
 from paxoskv.client.warn_once import warn_once
+from paxoskv.errors import BadRequest
 
 log = Log(__name__)
 
 _CHANGED = (
-    "%s will not be read back as it was written. Declare its exact type, give a field one `alias` for both directions,"
-    " do not exclude it, and let its validator undo its serializer. JSON has no infinity or NaN. If the change is"
-    f" intended, silence the logger {__name__}"
+    "%s will not be read back as it was written. Declare its exact type, do not exclude it, and let its validator undo"
+    f" its serializer. If the change is intended, silence the logger {__name__}"
+)
+_LOST = (
+    "not written: {} would be lost when it is read back. Declare its exact type, and give a field one `alias` for both"
+    " directions. JSON has no infinity or NaN. To leave a field of a model out on purpose, give it `exclude=True`"
 )
 
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _COLLECTIONS = (list, tuple, deque, set, frozenset)
 _BUILT_IN: tuple[Any, ...] = (dict, *_COLLECTIONS, *_SCALARS)
-_MISSING = object()
 
 _Place = tuple[type | None, str]
 """A class and one of its fields. The class is None for the value as a whole."""
@@ -42,40 +44,79 @@ _Pair = tuple[Any, Any, _Place]
 """A part as it was given, the same part as it was read back, and the innermost field that holds it."""
 
 
-def warn_if_changed(kind: object, given: object, read: object) -> None:
-    """Log each field that differs, once. The keys of a dict are data, and are never named."""
-    for owner, field in _changed_places(given, read):
-        warn_once(log, _CHANGED, f"{_full_name(owner)}.{field}" if owner else f"a value of {_full_name(kind)}")
+def check_read_back(kind: object, given: object, read: object) -> None:
+    """Log each field that is converted, once. A class may round or normalize on purpose.
+
+    The keys of a dict are data, and are never named. Raises: BadRequest if a field is lost.
+    """
+    changed = {
+        f"{_full_name(owner)}.{field}" if owner else f"a value of {_full_name(kind)}": is_lost
+        for (owner, field), is_lost in _changed_places(given, read).items()
+    }
+    if lost := [name for name, is_lost in changed.items() if is_lost]:
+        raise BadRequest(_LOST.format(" and ".join(lost)))
+    for name in changed:
+        warn_once(log, _CHANGED, name)
 
 
 def _full_name(kind: object) -> str:
     return f"{kind.__module__}.{kind.__qualname__}" if isinstance(kind, type) else str(kind)
 
 
-def _changed_places(given: Any, read: Any) -> Iterable[_Place]:
-    """Return the places at which two values differ."""
-    changed: dict[_Place, None] = {}
+def _changed_places(given: Any, read: Any) -> dict[_Place, bool]:
+    """Return the places at which two values differ, and for each whether something is lost there."""
+    changed: dict[_Place, bool] = {}
     pairs: list[_Pair] = [(given, read, (None, ""))]
+    parents = [0]  # for each pair, the index of the one that holds it
     opened: set[tuple[int, int]] = set()  # An excluded field may refer back to the object's parent.
-    for one, other, place in pairs:  # The list grows, and keeps the parts alive, so that no `id` is used again.
+    # The list grows, and keeps the parts alive, so that no `id` is used again.
+    for at, (one, other, place) in enumerate(pairs):
         try:
             if _is_plainly_equal(one, other):
                 continue
             if (parts := _parts(one, other, place)) is None:
                 if not _means_the_same(one, other):
-                    changed[place] = None
+                    changed.setdefault(place, False)
+                    changed[place] |= _is_lost([*_holders(pairs, parents, at)], one, other)
             elif (ids := (id(one), id(other))) not in opened:
                 opened.add(ids)
-                pairs += parts
+                if parts := [*parts]:
+                    pairs += parts
+                    parents += [at] * len(parts)
         except Exception:  # noqa: BLE001 - a write must not fail because a part cannot be compared, like numpy's arrays
             continue
     return changed
 
 
+def _holders(pairs: list[_Pair], parents: list[int], at: int) -> Iterator[tuple[object, _Place]]:
+    """Yield the parts of the read value that contain a pair, each with the place that leads to it."""
+    while at:
+        (_, _, place), at = pairs[at], parents[at]
+        yield pairs[at][1], place
+
+
+def _is_lost(holders: list[tuple[object, _Place]], given: Any, read: Any) -> bool:
+    """Whether a changed part, or a field or an entry of it, does not come back, although no class has excluded it.
+
+    To turn an empty value into None, or to drop an entry that has one, is a conversion.
+    """
+    if any(name in excluded_fields(kind) for _, (kind, name) in holders):
+        return False
+    if read is MISSING or any(is_unread(holder, name) for holder, (_, name) in holders):
+        return True
+    if isinstance(given, Mapping) and isinstance(read, Mapping):
+        return sum(map(bool, read.values())) < sum(map(bool, given.values()))
+    kinds: tuple[type, type] = type(given), type(read)
+    ours, theirs = map(field_names, kinds)
+    if ours is not None and theirs is not None:  # It is read as another class of a union.
+        return not set(ours) <= set(theirs)
+    return read is None and bool(given)
+
+
 def _parts(given: Any, read: Any, place: _Place) -> Iterable[_Pair] | None:
     """Return the parts that are still to be compared, or None if the values have no matching parts."""
     kind: type = type(given)
-    if (names := _field_names(kind)) is not None:
+    if (names := field_names(kind)) is not None:
         is_related = isinstance(read, kind) or isinstance(given, type(read))
         return _fields(given, read, names) if is_related else None
     if isinstance(given, _COLLECTIONS) and isinstance(read, _COLLECTIONS):
@@ -98,26 +139,21 @@ def _is_plainly_equal(given: Any, read: Any) -> bool:
 
 
 def _fields(given: object, read: object, names: Iterable[str]) -> list[_Pair]:
-    # `getattr` is the last resort, because it warns of a field that pydantic knows as deprecated.
+    # This is `field_value` without a call for each field, because every typed write compares all of them.
     ours, theirs = getattr(given, "__dict__", {}), getattr(read, "__dict__", {})
     pairs: list[_Pair] = []
     for name in names:
-        one = ours[name] if name in ours else getattr(given, name, _MISSING)
-        other = theirs[name] if name in theirs else getattr(read, name, _MISSING)
-        if one is not _MISSING and not (type(one) in _SCALARS and type(one) is type(other) and one == other):
+        one = ours[name] if name in ours else getattr(given, name, MISSING)
+        other = theirs[name] if name in theirs else getattr(read, name, MISSING)
+        if one is not MISSING and not (type(one) in _SCALARS and type(one) is type(other) and one == other):
             pairs.append((one, other, (type(given), name)))
     return pairs
 
 
 def _entries(given: Mapping[Any, Any], read: Any, place: _Place) -> Iterable[_Pair] | None:
     kind: type = type(read)
-    if (names := _field_names(kind)) is not None:  # A dict may stand for an object.
-        stored = getattr(read, "__dict__", {})
-        return (
-            (given[name], stored[name] if name in stored else getattr(read, name), (kind, name))
-            for name in names
-            if name in given
-        )
+    if (names := field_names(kind)) is not None:  # A dict may stand for an object.
+        return ((given[name], field_value(read, name), (kind, name)) for name in names if name in given)
     if not isinstance(read, Mapping):
         return None
     if given.keys() == read.keys():
@@ -151,9 +187,8 @@ def _outline(item: Any) -> tuple[str, ...]:
     """Return the text of an item's own values. That of its references to other objects can be exponentially long."""
     kind: type = type(item)
     values: Iterable[Any]
-    if (names := _field_names(kind)) is not None:
-        stored = getattr(item, "__dict__", {})
-        values = (stored[name] if name in stored else getattr(item, name, None) for name in names)
+    if (names := field_names(kind)) is not None:
+        values = (field_value(item, name) for name in names)
     else:
         values = item.values() if isinstance(item, Mapping) else item if isinstance(item, list | tuple) else [item]
     return tuple(str(value) for value in values if not _has_parts(value))
@@ -161,7 +196,7 @@ def _outline(item: Any) -> tuple[str, ...]:
 
 def _has_parts(value: object) -> bool:
     kind: type = type(value)
-    return isinstance(value, (Mapping, *_COLLECTIONS)) or _field_names(kind) is not None
+    return isinstance(value, (Mapping, *_COLLECTIONS)) or field_names(kind) is not None
 
 
 def _means_the_same(given: Any, read: Any) -> bool:
@@ -186,15 +221,3 @@ def _is_converted(given: Any, read: Any) -> bool:
         return bool(msgspec.convert(given, kind, strict=False) == read)
     except (TypeError, ValueError):
         return read is not None and str(read) == given
-
-
-@lru_cache(maxsize=256)
-def _field_names(kind: Any) -> tuple[str, ...] | None:
-    """Return the declared fields of a dataclass, a struct, a model or a class of attrs, and None for another class."""
-    if dataclasses.is_dataclass(kind):
-        return tuple(field.name for field in dataclasses.fields(kind))
-    if hasattr(kind, "__attrs_attrs__"):
-        return tuple(field.name for field in kind.__attrs_attrs__)
-    if hasattr(kind, "__pydantic_validator__"):
-        return (*kind.model_fields, *(["model_extra"] if kind.model_config.get("extra") == "allow" else []))
-    return getattr(kind, "__struct_fields__", None)

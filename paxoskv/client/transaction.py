@@ -1,37 +1,46 @@
 """Atomic read-modify-write over several keys, which etcd calls STM.
 
-The work runs on a snapshot. Its writes are committed only if no key that it read has changed. Otherwise it runs again.
+The work runs on a snapshot. Its writes are committed only if nothing that it read has changed. Otherwise it runs again.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+import inspect
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, suppress
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from paxoskv.client import ops
-from paxoskv.client.arguments import to_key
+from paxoskv.client.arguments import interval, to_bytes, to_key
 from paxoskv.client.calls.base import LeaseLike, Text
-from paxoskv.client.calls.keys import KeyCalls
-from paxoskv.client.codecs import Codec, decode_value, with_unknown_fields
+from paxoskv.client.calls.watches import WatchCalls, read_all
 from paxoskv.client.conflicts import Conflicts
 from paxoskv.client.results import Entry
-from paxoskv.client.safe_logging import Log
 from paxoskv.client.steps import Operation
-from paxoskv.client.warn_once import place_of, warn_once
+from paxoskv.client.unchecked_reads import OPEN_WORK, OpenWork, note_read, reading_for, reads_for_itself
+from paxoskv.client.warn_once import place_of
 from paxoskv.errors import Compacted, TooLarge
+from paxoskv.kv.limits import ITEMS_MAX
 from paxoskv.kv.operations import KEEP_LEASE
 
 T = TypeVar("T")
 TransactionT = TypeVar("TransactionT")
 
-log = Log(__name__)
-
 _NOT_RUN = (
-    "transact has written nothing, because its work %s returned a generator or a coroutine, which it does not run."
-    " The work must write before it returns: use no `yield`, and no `async def` with the blocking client"
+    "not written: the work {} has returned a generator or a coroutine, which `transact` does not run. The work must"
+    " read and write before it returns: use no `yield`, no `async def` with the blocking client, and `await` each"
+    " helper"
+)
+_UNCHECKED = (
+    "not written: the work {} has read through the client, so `transact` could not notice a conflict. Use the"
+    " transaction's `get` or `scan`. If a change of the result does not matter, read before `transact`, or pass"
+    ' consistency="stale"'
+)
+_TOO_MANY = (
+    "not written: the scans of the work have found {} keys, and the commit must check each of them and each prefix, but"
+    " {}. Scan a longer prefix, or keep a count in one key that every writer changes"
 )
 
 _AWAITED_NONE = ("object NoneType can't be used in 'await' expression", "'NoneType' object can't be awaited")
@@ -44,15 +53,17 @@ class Transaction:
     It sees one revision of the store, plus its own writes. Other clients see all of these writes or none.
     """
 
-    def __init__(self, kv: KeyCalls) -> None:
+    def __init__(self, kv: WatchCalls) -> None:
         self._is_overtaken = False  # the revision was compacted, so the work must start again
         self._has_ended = False
         self._kv = kv
         self._revision: int | None = None
         self._read: dict[bytes, Entry | None] = {}
+        self._scanned: dict[bytes, list[Entry]] = {}  # by prefix
         self._written: dict[bytes, bytes | None] = {}
         self._operations: dict[bytes, Operation[Any]] = {}  # one for each key, because a node limits their number
         self._deleted: set[bytes] = set()
+        self._work = OpenWork(kv._state)
 
     async def get(self, key: Text) -> bytes | None:
         """Return the value of `key`, or None if it does not exist. Raises: Compacted, which restarts the work."""
@@ -63,6 +74,14 @@ class Transaction:
             self._read[name] = await self._entry(name)
         entry = self._read[name]
         return None if entry is None else entry.value
+
+    async def scan(self, prefix: Text) -> dict[bytes, bytes]:
+        """Return the keys that begin with `prefix` and their values, in key order.
+
+        The work runs again if such a key is created, changed or deleted. The prefix and each key count as one read.
+        Raises: Compacted, which restarts the work.
+        """
+        return {entry.key: entry.value for entry in await self._entries(to_bytes("prefix", prefix))}
 
     def put(
         self,
@@ -96,10 +115,15 @@ class Transaction:
             )
         self._operations[name], self._written[name] = operation, content
 
-    def _last_seen(self, name: bytes) -> bytes | None:
-        """Return the present value of a key that the work has read from the store."""
-        entry = self._read.get(name)
-        return None if entry is None else self._written.get(name, entry.value)
+    @contextmanager
+    def _running(self) -> Iterator[None]:
+        """Return the block in which the work runs."""
+        try:
+            with reading_for(*OPEN_WORK.get(), self._work):
+                yield
+        finally:
+            if self._revision is not None and not self._operations:  # To the work of an outer `transact`, it is a read.
+                note_read(self._kv._state)
 
     def _fail(self, error: BaseException) -> bool:
         """Refuse further writes, because the work has raised `error`. Return whether it must run again."""
@@ -108,13 +132,22 @@ class Transaction:
             error.args = (f"{error}: use `async def` work, and no `await` for a transaction's `put` or `delete`",)
         return self._is_overtaken and isinstance(error, Compacted)
 
-    def _end(self, work: object, result: object) -> None:
-        """Refuse further writes, because `work` has returned `result`."""
-        self._has_ended = True
-        # This is no error, because a generator that only reads can still do so after the end.
-        if not self._operations and type(result) in (GeneratorType, AsyncGeneratorType, CoroutineType):
-            warn_once(log, _NOT_RUN, place_of(work))
+    def _end(self, work: object, argument: object, result: object) -> None:
+        """Refuse further writes, because `work(argument)` has returned `result`.
 
+        Raises: TypeError if the work has not run; RuntimeError if its writes may depend on a read that is not checked.
+        """
+        self._has_ended = True
+        if isinstance(result, CoroutineType):
+            if not self._operations or any(one is argument for one in inspect.getcoroutinelocals(result).values()):
+                result.close()  # Python would also warn that it was never awaited.
+                raise TypeError(_NOT_RUN.format(place_of(work)))
+        elif isinstance(result, GeneratorType | AsyncGeneratorType) and not self._operations and self._revision is None:
+            raise TypeError(_NOT_RUN.format(place_of(work)))  # After a read or a write, a generator is only a result.
+        if self._operations and self._work.has_read:
+            raise RuntimeError(_UNCHECKED.format(place_of(work)))
+
+    @reads_for_itself
     async def _entry(self, name: bytes) -> Entry | None:
         """Return an entry at the revision of the first read."""
         if self._revision is None:
@@ -130,11 +163,53 @@ class Transaction:
             self._is_overtaken = True
             raise
 
+    async def _entries(self, prefix: bytes) -> list[Entry]:
+        """Return the entries of `scan`. One that the work has written has only its key and its value."""
+        if prefix not in self._scanned:
+            try:
+                self._scanned[prefix] = await self._stored_entries(prefix)
+            except Compacted:
+                self._is_overtaken = True
+                raise
+            self._read.update((entry.key, entry) for entry in self._scanned[prefix])
+        stored = [entry for entry in self._scanned[prefix] if entry.key not in self._written]
+        written = [
+            Entry(name, value, 0, 0, 0, 0)
+            for name, value in self._written.items()
+            if value is not None and name.startswith(prefix)
+        ]
+        return sorted(stored + written, key=lambda entry: entry.key)
+
+    @reads_for_itself
+    async def _stored_entries(self, prefix: bytes) -> list[Entry]:
+        """Return the entries with a prefix at the revision of the first read."""
+        where = interval(prefix, None, None)
+        if self._revision is None:
+            entries, revision = await read_all(self._kv, where)
+            if self._revision is None:
+                self._revision = revision
+                return entries
+        return (await read_all(self._kv, where, revision=self._revision))[0] if self._revision else []
+
+    @reads_for_itself
     async def _commit(self) -> bool:
-        """Commit the writes if no key that was read has changed. Return whether they were committed."""
+        """Commit the writes if nothing that was read has changed. Return whether they were committed."""
         if not self._operations:
             return True
         unchanged = [ops.modified(name, "=", entry.modified if entry else 0) for name, entry in self._read.items()]
+        # The comparison of a prefix notices a new key, but only that of the key itself notices its deletion.
+        unchanged += [ops.modified(ops.keys(prefix), "<", (self._revision or 0) + 1) for prefix in self._scanned]
+        try:
+            return await self._write_if(unchanged)
+        except TooLarge as error:
+            if self._scanned and "compares" in str(error):
+                found = {entry.key for entries in self._scanned.values() for entry in entries}
+                error.args = (_TOO_MANY.format(len(found), error),)
+            raise
+
+    async def _write_if(self, unchanged: list[ops.Compare]) -> bool:
+        if len(unchanged) > ITEMS_MAX:  # No node could even decode the request.
+            raise TooLarge(f"the transaction has {len(unchanged)} compares: more than any node allows")
         writes = [*self._operations.values()]
         # A key that is deleted and put again is a new key, as in `txn`. If the deletes do not fit, the puts alone give
         # the same values and TTLs, so the limit stays one of keys.
@@ -144,43 +219,8 @@ class Transaction:
         return (await self._kv.txn(compare=unchanged, then=writes)).succeeded
 
 
-class TypedTransaction(Generic[T]):
-    """A `Transaction` whose values are Python values. The work of a typed view's `transact` gets one."""
-
-    def __init__(self, transaction: Transaction, codec: Codec[T]) -> None:
-        self._transaction = transaction
-        self._codec = codec
-
-    async def get(self, key: Text) -> T | None:
-        """Return the value of `key`, or None if it does not exist. Changes to it are stored only by `put`."""
-        data = await self._transaction.get(key)
-        return None if data is None else decode_value(self._codec, to_key(key), data)
-
-    def put(
-        self,
-        key: Text,
-        value: T,
-        *,
-        lease: LeaseLike | None = None,
-        keep_lease: bool = False,
-        ttl_s: float | None = None,
-    ) -> None:
-        """Set `key` to `value` when the transaction commits. The arguments are those of the client's `put`.
-
-        If the work has read the key, stored fields that the class does not know are kept, as in `update`.
-        """
-        name, data = to_key(key), self._codec.encode(value)
-        if (stored := self._transaction._last_seen(name)) is not None:
-            data = with_unknown_fields(self._codec, stored, data)
-        self._transaction.put(name, data, lease=lease, keep_lease=keep_lease, ttl_s=ttl_s)
-
-    def delete(self, key: Text) -> None:
-        """Remove `key` when the transaction commits."""
-        self._transaction.delete(key)
-
-
 async def transacted(
-    kv: KeyCalls,
+    kv: WatchCalls,
     work: Callable[[TransactionT], Awaitable[T]],
     timeout_s: float | None,
     wrap: Callable[[Transaction], TransactionT],
@@ -190,13 +230,15 @@ async def transacted(
     await asyncio.sleep(0)  # Work that makes no request must not starve other tasks if it is called in a loop.
     while True:
         transaction = Transaction(kv)
+        argument = wrap(transaction)
         try:
-            result = await work(wrap(transaction))
+            with transaction._running():
+                result = await work(argument)
         except BaseException as error:
             if not transaction._fail(error):
                 raise
         else:
-            transaction._end(work, result)
+            transaction._end(work, argument, result)
             if await transaction._commit():
                 return result
         await asyncio.sleep(conflicts.next_pause_s())

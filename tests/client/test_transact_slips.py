@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import pickle
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
@@ -12,7 +13,6 @@ from unittest import mock
 import pytest
 
 from paxoskv import JSON, BadRequest, InvalidValue, testing
-from paxoskv.client.warn_once import occurrences
 
 pytestmark = [pytest.mark.core, pytest.mark.real_time]
 
@@ -25,7 +25,6 @@ def shared():
 
 @pytest.fixture
 def blocking(shared, request):
-    occurrences.cache_clear()
     return shared.scoped(f"{request.node.name}/")
 
 
@@ -91,22 +90,43 @@ async def async_generator(transaction):
 
 
 @pytest.mark.parametrize("work", [generator, coroutine, async_generator])
-async def test_work_that_has_not_run_is_reported_once_and_cannot_write_later(kv, blocking, caplog, work):
+async def test_work_that_has_not_run_raises(kv, blocking, work):
     async def returning(transaction):
         return work(transaction)
 
-    for result in blocking.transact(work), blocking.typed(str).transact(partial(work)), await kv.transact(returning):
-        with pytest.raises(RuntimeError, match="the transaction has ended"):
-            (anext(result) if work is async_generator else result).send(None)
-    first, second = warnings_of(caplog)
-    assert f"written nothing, because its work {work.__name__} (" in first
-    assert "returning" in second
+    for view, given in (blocking, work), (blocking.typed(str), partial(work)):
+        with pytest.raises(TypeError, match=rf"not written: the work {work.__name__} \(.* does not run"):
+            view.transact(given)
+    for view in kv, kv.typed(str):
+        with pytest.raises(TypeError, match=r"returning .* does not run"):
+            await view.transact(returning)
 
 
-def test_work_may_return_a_generator_that_does_not_write(blocking, caplog):
+async def test_half_of_the_work_is_not_committed_if_its_helper_was_not_awaited(kv, blocking):
+    def half(transaction):
+        transaction.put("first", "v")
+        return coroutine(transaction)
+
+    async def async_half(transaction):
+        return half(transaction)
+
+    with pytest.raises(TypeError, match="`await` each helper"):
+        blocking.transact(half)
+    with pytest.raises(TypeError, match="`await` each helper"):
+        await kv.typed(str).transact(async_half)
+    assert not blocking.get("first")
+    assert not await kv.get("first")
+
+
+async def test_work_that_has_run_may_return_a_generator_or_a_coroutine(kv, blocking):
+    async def work(transaction):
+        transaction.put("k", "v")
+        return kv.get("k")
+
+    assert (await (await kv.transact(work))).value == b"v"
     assert [*blocking.transact(lambda transaction: transaction.put("k", "v") or (key for key in "k"))] == ["k"]
-    assert not warnings_of(caplog)
-    assert [*blocking.transact(lambda transaction: (transaction.get(key) for key in "k"))] == [b"v"]
+    assert [*blocking.transact(lambda transaction: (chr(byte) for byte in transaction.get("k")))] == ["v"]
+    assert [*blocking.transact(lambda transaction: (key for key in transaction.scan("")))] == [b"k"]
 
 
 async def test_an_awaited_put_names_its_cause(kv):
@@ -203,7 +223,7 @@ def test_a_typed_transaction_keeps_the_unknown_fields_of_what_it_has_read(blocki
     def work(transaction):
         for _ in range(2):
             transaction.put("read", Account(transaction.get("read").balance + 1), ttl_s=600)
-        transaction.put("unread", transaction.get("deleted"))
+        transaction.put("unread", Account(transaction.get("deleted").balance))
         transaction.delete("deleted")
         assert transaction.get("deleted") is None
         transaction.put("deleted", Account(0))
@@ -239,13 +259,33 @@ def test_update_checks_its_ttl_like_incr_even_if_the_key_exists(blocking, ttl_s,
             call(ttl_s=ttl_s)
 
 
+PICKLE = SimpleNamespace(encode=pickle.dumps, decode=pickle.loads)
+
+
 @pytest.mark.parametrize(
-    ("codec", "value", "count"),
-    [(JSON, {"hunter2": 1}, 1), (JSON, [], 1), (Account | None, Account(1), 1), (JSON, "[", 0), (JSON, None, 0)],
+    ("codec", "value"),
+    [(JSON, {"hunter2": 1}), (JSON, []), (Account | None, Account(1)), (Account, Account(1)), (PICKLE, Account(1))],
 )
-def test_an_update_that_wipes_a_document_warns_once(blocking, caplog, codec, value, count):
-    for _ in range(2):
-        blocking.typed(codec).put("k", value)
+async def test_an_update_that_would_wipe_a_document_is_refused(kv, blocking, codec, value):
+    await kv.typed(codec).put("k", value)
+    blocking.typed(codec).put("k", value)
+    with pytest.raises(BadRequest, match="must also return it") as refusal:
+        await kv.typed(codec).update("k", lambda _: None)
+    with pytest.raises(BadRequest, match="must also return it"):
         blocking.typed(codec).update("k", lambda _: None)
+    assert "hunter2" not in str(refusal.value)
+    assert await kv.typed(codec).get("k") == blocking.typed(codec).get("k") == value
+
+
+@pytest.mark.parametrize(("codec", "value"), [(JSON, "["), (JSON, None), (int | None, 1)])
+def test_an_update_may_replace_a_scalar_with_null(blocking, codec, value):
+    blocking.typed(codec).put("k", value)
+    blocking.typed(codec).update("k", lambda _: None)
     assert blocking.get("k").value == b"null"
-    assert ["must also return it" in one and "hunter2" not in one for one in warnings_of(caplog)] == [True] * count
+
+
+def test_a_transaction_may_replace_a_document_with_null(blocking):
+    view = blocking.typed(Account | None)
+    view.put("k", Account(1))
+    view.transact(lambda transaction: transaction.get("k") and transaction.put("k", None))
+    assert blocking.get("k").value == b"null"

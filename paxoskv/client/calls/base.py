@@ -10,6 +10,7 @@ from paxoskv.client.results import Entry, LeaseNumber
 from paxoskv.client.transport.reply_validation import WriteAnswer, reply_to, result_of
 from paxoskv.client.transport.request import Parse
 from paxoskv.client.transport.state import ClientState
+from paxoskv.client.unchecked_reads import OPEN_WORK, note_read, request_reads_present
 from paxoskv.errors import BadRequest, GuardFailed, Unavailable
 from paxoskv.internal.untrusted_input import Fields, shown
 from paxoskv.kv import commands, operations, replies
@@ -83,6 +84,8 @@ class Calls:
     def _read(self, parse: Parse, kind: int, *fields: Any) -> Awaitable[Any]:
         """Send the read request `[kind, number, *fields]`. It needs no session, because a read is safe to repeat."""
         deadline_s = self._deadline_s()
+        if OPEN_WORK.get() and request_reads_present(kind, fields):
+            note_read(self._state)
         channel = self._state.channel
         return channel.perform(channel.request(parse, deadline_s, False, kind, *fields))
 

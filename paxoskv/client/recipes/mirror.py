@@ -15,6 +15,7 @@ from paxoskv.client.recipes.retry import READ_ERRORS, REFUSALS, cancel_all
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.transport.request import LONGEST_S, backoff_s
+from paxoskv.client.unchecked_reads import note_read, reads_for_itself
 from paxoskv.client.watch import Watch, confirmation
 from paxoskv.errors import AnotherCluster, Compacted, Overloaded, PaxoskvError
 
@@ -62,6 +63,7 @@ class Mirror:
         self._refusal: PaxoskvError | None = None
         self._may_reopen = False
 
+    @reads_for_itself
     async def open(self, may_begin_empty: bool) -> None:
         """Load the keys, and follow them from then on. Raises: Unavailable, unless it may begin empty."""
         if self._may_reopen:
@@ -120,6 +122,7 @@ class Mirror:
 
     async def refresh(self) -> None:
         """Wait until it includes every write that completed before this call. Raises: Unavailable."""
+        note_read(self._kv._state)  # The caller is about to take the copy for the present.
         await self.reach((await self._kv.sync()).revision)
         while self.first_revision is None:  # a new cluster is at revision 0
             await self.move_on()

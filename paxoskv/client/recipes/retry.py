@@ -13,6 +13,7 @@ from paxoskv.client.lease import Lease
 from paxoskv.client.store import Store
 from paxoskv.client.transport.background_tasks import FOREVER_S
 from paxoskv.client.transport.outage_detection import FAILOVER_S
+from paxoskv.client.unchecked_reads import reading_for
 from paxoskv.errors import (
     Compacted,
     LeaseLost,
@@ -118,11 +119,12 @@ async def asking(
     abandons the attempt and so certainly holds nothing.
     """
     try:
-        if until_s is None:
-            yield
-        else:
-            async with _time_limit(kv, what, until_s, why_late):
+        with reading_for():  # A recipe reads here only to acquire something, which the work of `transact` may do.
+            if until_s is None:
                 yield
+            else:
+                async with _time_limit(kv, what, until_s, why_late):
+                    yield
     except (NoAnswer, QuotaExceeded):  # Both already say what has happened.
         raise
     except (Unavailable, Overloaded, OutcomeUnknown) as error:

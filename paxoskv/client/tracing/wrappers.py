@@ -18,6 +18,7 @@ from paxoskv.client.watch import LastingRead
 _WITHOUT_SPANS = (
     (LastingRead, "result"),  # the reads of an observer
     (Transaction, "get"),
+    (Transaction, "_entries"),
     (Transaction, "_commit"),
     (recipes.PeriodicJob, "_attempt"),  # a schedule's wait for the job's lock
 )

@@ -7,6 +7,8 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
+from paxoskv.client.unchecked_reads import reading_for
+
 T = TypeVar("T")
 
 FOREVER_S = 1e7
@@ -25,7 +27,8 @@ class BackgroundTasks:
 
     def begin(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         """Run `work` in the background."""
-        task = asyncio.create_task(work, name=f"paxoskv client: {name}")
+        with reading_for():  # If the work of `transact` has caused the task, it still sees nothing that the task reads.
+            task = asyncio.create_task(work, name=f"paxoskv client: {name}")
         # Nothing is lost with a loop that just stops, and only this private flag keeps asyncio from logging an error.
         task._log_destroy_pending = False  # type: ignore[attr-defined]  # Setting it is harmless if asyncio drops it.
         self._tasks[task] = None

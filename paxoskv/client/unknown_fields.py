@@ -1,0 +1,309 @@
+"""Keeps the stored fields that a class does not know, because a newer program may have written them.
+
+Such fields belong to the Python object that was read from their JSON object, however it is changed and wherever it is
+moved. An object that was not read gets them in only two cases: it is the whole value of their key, or it takes the
+place of an equal object, as a copy does. If it takes the place of a different one, nothing tells whether it is a
+changed copy or a stranger, so the write is refused.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Generic, NamedTuple, TypeGuard, TypeVar
+
+from paxoskv.client.class_fields import accepted_names
+from paxoskv.client.codecs import CheckedCodec, Codec, decode_value
+from paxoskv.client.value_parts import (
+    Contents,
+    Part,
+    contents_of,
+    grouped,
+    leaves,
+    parsed,
+    part_of,
+    row_of,
+    snapshot_of,
+    unparsed,
+)
+from paxoskv.errors import BadRequest, Refused
+from paxoskv.internal.untrusted_input import shown
+
+T = TypeVar("T")
+
+_FAILURES = (BadRequest, TypeError, ValueError, RecursionError)
+"""A class cannot write what it has read, or the result cannot be compared with what is stored."""
+
+_REMEDY = "add those fields to the class, or drop them with the view's `put`"
+
+
+@dataclass(slots=True, eq=False)
+class _Original:
+    """An object or an array as it was read.
+
+    place: its key, stored value and position. It is the same each time that this value is read.
+    known: what the class writes for it. dropped: the stored members that this lacks.
+    """
+
+    place: Hashable
+    owner: object
+    known: Any
+    dropped: dict[str, Any] = field(default_factory=dict)
+    parts: dict[Any, _Original] = field(default_factory=dict)
+
+    def walk(self) -> list[_Original]:
+        found = [self]
+        for original in found:
+            found += original.parts.values()
+        return found
+
+    def unknown_names(self) -> list[str]:
+        """Return the dropped names, except other spellings of the fields of the class."""
+        kind: type = type(self.owner)
+        return [name for name in self.dropped if name not in accepted_names(kind)]
+
+
+class _Reading(NamedTuple):
+    """A value as it was read. known: what the class writes for it. contents: a snapshot, unless known is data."""
+
+    key: bytes
+    data: bytes
+    known: bytes
+    value: object
+    contents: Contents
+
+
+class UnknownFields(Generic[T]):
+    """Decodes and encodes the values of one attempt of `update` or `transact`."""
+
+    def __init__(self, codec: Codec[T]) -> None:
+        self._codec = codec
+        self._readings: list[_Reading] = []  # Their costly comparison waits for a write, which may never come.
+        self._by_key: dict[bytes, _Original | Exception] = {}  # or why its unknown fields cannot be kept
+        self._by_id: dict[int, list[_Original]] = {}  # An original keeps its owner alive, so no `id` is used again.
+        self._has_any = False
+
+    def decode(self, key: bytes, data: bytes) -> T:
+        """Return the value of a key, and remember its objects before the program changes them. Raises: ValueError."""
+        value = decode_value(self._codec, key, data)
+        if isinstance(self._codec, CheckedCodec):
+            try:
+                known = self._codec.rewritten(data) if data.lstrip().startswith((b"{", b"[")) else data
+            except _FAILURES as error:
+                self._by_key[key] = error
+            else:
+                contents = contents_of if known == data else snapshot_of(value)
+                self._readings.append(_Reading(key, data, known, value, contents))
+        return value
+
+    def forget(self, key: bytes) -> None:
+        """Let the next value of a key inherit nothing from the one that was read."""
+        self._compare_readings()
+        self._by_key.pop(key, None)
+
+    def encode(self, key: bytes, value: T) -> bytes:
+        """Return the bytes of a value, with the unknown fields of its objects. Raises: BadRequest, Refused."""
+        data = self._codec.encode(value)
+        self._compare_readings()
+        if isinstance(before := self._by_key.get(key), Exception):
+            raise _refusal(key, f"may have fields that its class does not know, which cannot be kept: {before}. Either")
+        if not self._has_any or not isinstance(self._codec, CheckedCodec):
+            return data
+        whole = part_of(parsed(data), value)
+        origins = _Origins(whole, before, self._by_id)
+        if names := origins.names_in_doubt():
+            raise _refusal(
+                key,
+                f"has an object with fields that its class does not know, such as {shown(names[0])}. Another object"
+                " has taken its place, and they may not belong to that. Change the object in place, remove it in one"
+                " write and add the other in the next,",
+            )
+        return _with_harmless_names(self._codec, data, origins)
+
+    def _compare_readings(self) -> None:
+        readings, self._readings = self._readings, []
+        for reading in readings:
+            try:
+                self._by_key[reading.key] = whole = _whole_original(reading)
+            except _FAILURES as error:
+                self._by_key[reading.key] = error
+                continue
+            for original in whole.walk():
+                self._has_any |= bool(original.dropped)
+                if original.owner is not None:
+                    self._by_id.setdefault(id(original.owner), []).append(original)
+
+
+def _refusal(key: bytes, reason: str) -> Refused:
+    return Refused(f"not written: the key {shown(key.decode(errors='backslashreplace'))} {reason} {_REMEDY}")
+
+
+# Reading
+
+
+def _whole_original(reading: _Reading) -> _Original:
+    key, data, known, value, contents = reading
+    if known == data or (stored := parsed(data)) == (seen := parsed(known)):
+        # It has nothing to keep, but must be recognized if it moves to a key whose value has.
+        return _Original((key, data), part_of(None, value, contents).owner, None)
+    return _original((key, data), part_of(seen, value, contents), stored)
+
+
+def _original(place: Hashable, known: Part, stored: Any) -> _Original:
+    """Compare what the class writes for an object or an array with what is stored for it."""
+    original = _Original(place, known.owner, known.json)
+    members: Mapping[Any, Any] = {}
+    if type(stored) is type(known.json) is dict:
+        kind: type = type(known.owner)
+        original.dropped = {name: member for name, member in stored.items() if name not in known.json}
+        members = {accepted_names(kind).get(name): member for name, member in original.dropped.items()} | stored
+    elif type(stored) is type(known.json) is list and known.parts:
+        members = _stored_items(known, stored)
+    original.parts = {at: _original((place, at), part, members.get(at)) for at, part in known.parts.items()}
+    return original
+
+
+def _stored_items(known: Part, stored: list[Any]) -> dict[int, Any]:
+    """Return the stored form of each item of a list. Raises: ValueError if that matters and is not certain."""
+    ours, theirs = [*map(row_of, known.json)], [*map(row_of, stored)]
+    items: dict[int, Any] = {}
+    for group in grouped(ours, theirs, known.is_set):
+        first, *others = (stored[at] for at in group.theirs)
+        if group.is_matched and all(other == first for other in others):
+            items |= dict.fromkeys(group.ours, first)
+        elif {path for at in group.theirs for path in theirs[at]} - {path for at in group.ours for path in ours[at]}:
+            raise ValueError("the class changes a list so much that its items cannot be recognized")
+    return items
+
+
+# Writing
+
+
+class _Origins:
+    """Finds the original of each part of a new value. before: that of the value that it replaces."""
+
+    def __init__(self, whole: Part, before: _Original | None, by_id: Mapping[int, list[_Original]]) -> None:
+        self._whole = whole
+        self._of: dict[Part, _Original] = {}
+        self._continued: set[Hashable] = set()  # the places of the originals in `_of`
+        self._replaced: list[_Original] = []
+        for part in whole.walk():
+            if len(originals := by_id.get(id(part.owner), [])) == 1:  # A validator may use one object in many places.
+                self._assign(part, originals[0])
+        if whole not in self._of and self._is_free(before) and _are_related(whole.owner, before.owner):
+            self._assign(whole, before)
+        self._follow(whole, before, may_be_copy=True)
+
+    def names_in_doubt(self) -> list[str]:
+        """Return the unknown fields of the objects that have gone, where a new object may stand for one of them."""
+        return [name for one in self._replaced if self._is_free(one) for name in one.unknown_names()]
+
+    def dropped_names(self) -> list[str]:
+        """Return the names that `completed` can add."""
+        return sorted({name for original in self._of.values() for name in original.dropped})
+
+    def completed(self, names: Collection[str]) -> bytes:
+        """Return the new value, in which each object has those of these members that its original has dropped."""
+        return unparsed(self._completed(self._whole, names))
+
+    def _completed(self, part: Part, names: Collection[str]) -> Any:
+        value = part.json.copy() if part.parts or type(part.json) is dict else part.json
+        for at, inner in part.parts.items():
+            value[at] = self._completed(inner, names)
+        if type(value) is dict and (original := self._of.get(part)):
+            value |= {name: one for name, one in original.dropped.items() if name in names and name not in value}
+        return value
+
+    def _assign(self, part: Part, original: _Original) -> None:
+        self._of[part] = original
+        self._continued.add(original.place)
+
+    def _is_free(self, original: _Original | None) -> TypeGuard[_Original]:
+        return original is not None and original.place not in self._continued
+
+    def _follow(self, part: Part, before: _Original | None, may_be_copy: bool) -> None:
+        """Find the originals of the copies in a part, and those that it replaces. before: what was in its place.
+
+        may_be_copy: false inside a replacement. Two users may have equal preferences, and still not the same ones.
+        """
+        former: Mapping[Any, _Original] = {}
+        if (original := self._of.get(part)) is not None:
+            former, may_be_copy = original.parts, True
+        elif self._is_free(before):
+            former = before.parts
+            is_list = type(part.json) is type(before.known) is list  # A list has no fields, so any list continues it.
+            may_be_copy = may_be_copy and (is_list or part.json == before.known)
+            if may_be_copy:
+                self._assign(part, before)
+            else:
+                self._replaced.append(before)
+        if type(part.json) is list:
+            former = self._copied_items(part, former.values(), may_be_copy)
+        for at, inner in part.parts.items():
+            self._follow(inner, former.get(at), may_be_copy)
+
+    def _copied_items(self, part: Part, former: Iterable[_Original], may_be_copy: bool) -> dict[int, _Original]:
+        """Return the equal former item for each item of a list that is, or contains, an object that was not read."""
+        new: defaultdict[bytes, list[int]] = defaultdict(list)
+        for at, item in part.parts.items():
+            if item not in self._of and any(type(one.json) is dict and one not in self._of for one in item.walk()):
+                new[unparsed(item.json)].append(at)
+        gone: defaultdict[bytes, list[_Original]] = defaultdict(list)
+        for original in filter(self._is_free, former if new else ()):
+            gone[unparsed(original.known)].append(original)
+        has_stranger = not may_be_copy or any(len(new[text]) > len(gone.get(text, ())) for text in new)
+        copied: dict[int, _Original] = {}
+        for text, originals in gone.items():
+            positions = new[text] if may_be_copy else []
+            if 0 < len(positions) < len(originals) and not _have_same_dropped(originals):
+                in_doubt = originals  # Nothing tells which of them the copies were made from.
+            else:
+                copied.update(zip(positions, originals, strict=False))
+                in_doubt = originals[len(positions) :] if has_stranger else []
+            self._replaced += (one for original in in_doubt for one in original.walk())
+        return copied
+
+
+def _are_related(one: object, other: object) -> bool:
+    """Whether two objects can be versions of each other, unlike two classes of a union. A dict can stand for any."""
+    return isinstance(one, dict | type(other)) or isinstance(other, type(one)) or one is None or other is None
+
+
+def _have_same_dropped(originals: list[_Original]) -> bool:
+    first, *others = ([one.dropped for one in original.walk()] for original in originals)
+    return all(other == first for other in others)
+
+
+def _with_harmless_names(codec: CheckedCodec[T], data: bytes, origins: _Origins) -> bytes:
+    """Add the dropped members to `data`, except those that the class would read.
+
+    Such a name is another alias of a field, or one that a validator renames. It must not override the new value.
+    """
+
+    def is_harmless(names: list[str]) -> bool:
+        return _reads_alike(codec, data, origins.completed(set(names)))
+
+    names = _passing(origins.dropped_names(), is_harmless)
+    return origins.completed(set(names)) if names else data
+
+
+def _passing(names: list[str], passes: Callable[[list[str]], bool]) -> list[str]:
+    """Return the names that pass a costly test. Usually all do, so they are halved only after a failure."""
+    if not names or passes(names):
+        return names
+    half = len(names) // 2
+    return _passing(names[:half], passes) + _passing(names[half:], passes) if half else []
+
+
+def _reads_alike(codec: CheckedCodec[T], data: bytes, completed: bytes) -> bool:
+    """Whether the class reads the same from both, apart from what differs at each reading, such as the time."""
+    first = codec.rewritten(data)
+    try:
+        other = codec.rewritten(completed)
+    except _FAILURES:
+        return False
+    if other == first:
+        return True
+    before, found, after = (Counter(leaves(parsed(text))) for text in (first, other, codec.rewritten(data)))
+    return before & after <= found and found.total() == before.total()
