@@ -11,11 +11,9 @@ from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller_identity import BLOCKED
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.transport.lease_keepalive import KeptLease, LeaseOwner, LeaseStage
+from paxoskv.client.transport.leases_in_use import GIVE_UP_S as GIVE_UP_S, Use
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import LeaseLost, LeaseNotFound
-
-GIVE_UP_S = 1.0
-"""The longest wait for a revocation by a caller that was cancelled, has failed or has timed out."""
 
 
 class Lease:
@@ -27,6 +25,8 @@ class Lease:
 
     begin: grants or finds the lease, and returns its number and TTL. timeout_s: for the lease's own calls.
     """
+
+    _use: Use | None = None  # while the work of a recipe relies on it
 
     def __init__(
         self,
@@ -89,6 +89,8 @@ class Lease:
             kept.limit = None  # It must not pass while the revocation is under way.
         self._let_go(kept)
         try:
+            if self._use is not None and not await self._use.end():
+                return not was_lost
             if keeper.is_closed or kept.stage is LeaseStage.RELEASED:  # closing has revoked it too
                 return not was_lost
             # The usual case is a lease that is granted and alive. This task revokes it itself, which is quickest. The
@@ -167,6 +169,7 @@ class Lease:
     def _keep(self, id: int, ttl_s: float, sent_s: float) -> KeptLease:
         lease_owner = self._owner or LeaseOwner(self, f"lease {id}", BLOCKED.get())
         self._kept = self._state.keeper.keep(id, ttl_s, sent_s, lease_owner)
+        self._use = self._state.keeper.in_use.of(id)  # A recipe may take up a lease that was in doubt.
         return self._kept
 
     def _let_go(self, kept: KeptLease) -> None:

@@ -41,15 +41,13 @@ _OWN_METHODS = (
     (recipes.Holding, HOLDING, "__enter__", "acquire"),
     (recipes.Election, HOLDING, "campaign", "acquire"),
     (recipes.Election, HOLDING, "resign", "release"),
-    (recipes.PeriodicJob, HOLDING, "_enter_block", "acquire"),
-    (recipes.PeriodicJob, HOLDING, "__exit__", "release"),
+    (recipes.PeriodicJob, HOLDING, "__enter__", "acquire"),
     (recipes.Registration, MEMBERS, "members", "members"),
 )
 """The methods that reach a traced method in the asyncio client, but go straight to the loop in this one."""
 
 _GIVE_BACK: dict[str, Callable[[Any, Any], Awaitable[None]]] = {
     "__enter__": left,
-    "_enter_block": left,
     "_connect": left,
     "enter": left,
     "acquire": recipes._given_back,

@@ -10,7 +10,9 @@ import pytest
 START = """
 import os, signal, sys, threading, time
 from paxoskv import sync
+from paxoskv.client.transport import leases_in_use
 
+leases_in_use.GIVE_UP_S = 60  # A busy machine must not leave a lease to expire.
 kv, leads = sync.connect(sys.argv[1], timeout_s=60).open(), threading.Event()
 
 def lead(start, stop):
@@ -43,12 +45,12 @@ PROGRAMS = {
     "another thread closes": ("", "thread = lead_beside(stop); kv.close(); thread.join()", "held\n"),
     "a handler closes beside it": ("", CLOSES + "thread = lead_beside(stop); terminate(); thread.join()", "held\n"),
     "close_all": ("", "thread = lead_beside(stop); sync.close_all(); thread.join()", "held\n"),
-    "a handler interrupts it": ("", CLOSES + "lead(lambda: (terminate(), stop()), None)", "released\n"),
-    "the work closes": ("", "lead(lambda: (kv.close(), stop()), None)", "released\n"),
+    "a handler interrupts it": ("", CLOSES + "lead(lambda: (terminate(), stop()), None)", "held\n"),
+    "the work closes": ("", "lead(lambda: (kv.close(), stop()), None)", "held\n"),
     "stop closes too": (
         "",
         "thread = lead_beside(lambda: (kv.close(), stop())); kv.close(); thread.join()",
-        "released\n",
+        "held\n",
     ),
     "the process exits": ("", "lead_beside(threading.Event().wait)", ""),
     "a forked child closes": ("", "lead_beside(list); close_in_child(); stop()", "held\n"),
@@ -56,13 +58,13 @@ PROGRAMS = {
     "gevent's hub closes": (
         GEVENT,
         "thread = lead_beside(stop); gevent.get_hub().loop.run_callback(kv.close); thread.join()",
-        "released\n",
+        "held\n",
     ),
 }
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_stopping_sees_the_leadership_held_unless_it_cannot_be_waited_for(node, name: str) -> None:
+def test_stopping_sees_the_leadership_held_and_its_end_releases_it(node, name: str) -> None:
     patch, program, output = PROGRAMS[name]
     if patch:
         pytest.importorskip("gevent")

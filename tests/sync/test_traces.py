@@ -228,10 +228,9 @@ def test_a_schedule_makes_a_span_for_each_attempt_and_no_other(traced, traces, b
     assert traces.tree() == [("put", "job.attempt"), ("job.attempt", None)]
 
 
-def test_the_warning_about_a_block_of_a_job_still_names_its_function(traced, traces, caplog):
-    with sync.PeriodicJob(traced, "j", PERIOD_S):
+def test_a_block_of_a_job_that_never_asks_still_raises(traced, traces):
+    with pytest.raises(RuntimeError, match="never called `is_done`"), sync.PeriodicJob(traced, "j", PERIOD_S):
         pass
-    assert "still_names_its_function never asked" in caplog.text
     assert traces.take() == ["job.acquire", "job.release"]
 
 

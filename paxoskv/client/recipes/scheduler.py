@@ -12,7 +12,7 @@ from paxoskv.client import internals_for_recipes, process_hooks
 from paxoskv.client.arguments import to_key, to_limit_s
 from paxoskv.client.calls.base import Text, to_ttl_ms
 from paxoskv.client.recipes.periodic_job import PeriodicJob
-from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable
+from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable, is_cancelled
 from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.recipes.work import Call, Work, check_work, followed_by
 from paxoskv.client.store import Store
@@ -134,11 +134,8 @@ class Scheduler:
 
     def _call_of(self, job: PeriodicJob, work: Work, *, real_thread: bool) -> Call:
         check_work(work)
-        return job._call_of(followed_by(work, self._after_run), in_thread=True, is_abandoned=self._is_ending)
-
-    def _is_ending(self) -> bool:
-        """Whether the client or the event loop ends, which a hung thread must not prevent."""
-        return bool(internals_for_recipes.why_closed(self._kv) or (self._task is not None and self._task.cancelling()))
+        # Only the end of the event loop cancels a scheduler's timetable, and a hung thread must not prevent that end.
+        return job._call_of(followed_by(work, self._after_run), in_thread=True, is_abandoned=is_cancelled)
 
 
 async def _keep(timetable: Timetable) -> None:

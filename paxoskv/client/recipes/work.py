@@ -26,12 +26,13 @@ class Ending(NamedTuple):
     """How work has ended. The error is a value, because SystemExit in a task would end the event loop.
 
     is_on_main_thread: this includes a greenlet that a signal has hit.
-    was_cut_short: it was cancelled, and may have hidden that.
+    was_cut_short: it was cancelled, and may have hidden that. is_abandoned: it goes on in a thread.
     """
 
     error: BaseException | None = None
     is_on_main_thread: bool = False
     was_cut_short: bool = False
+    is_abandoned: bool = False
 
 
 Call = Callable[[], Awaitable[Ending]]
@@ -177,6 +178,7 @@ class JobCall:
         self.has_succeeded = False
         self._thread_error: BaseException | None = None
         self._is_abandoned = is_abandoned
+        self._has_left_thread = False
         self._work = work
         self._what = what
         self._ttl_s = ttl_s
@@ -197,7 +199,8 @@ class JobCall:
         if self.has_succeeded or self._thread_error is not None:
             return Ending(self._thread_error)
         task = asyncio.current_task()
-        return Ending(error, native_threads.is_main_thread(), was_cut_short=task is not None and task.cancelling() > 0)
+        was_cut_short = task is not None and task.cancelling() > 0
+        return Ending(error, native_threads.is_main_thread(), was_cut_short, self._has_left_thread)
 
     def _call_on_loop(self) -> object:
         began_s = time.monotonic()
@@ -221,6 +224,7 @@ class JobCall:
         except asyncio.CancelledError:
             await outwait(calling, self._is_abandoned)
             if not calling.done():
+                self._has_left_thread = True
                 raise
             self._thread_error = calling.exception()
             if self._thread_error is None:

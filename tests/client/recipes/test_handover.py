@@ -1,4 +1,4 @@
-"""With `stop_timeout_s`, closing a client ends the term of `Election.lead` before the next leader can start."""
+"""With `stop_timeout_s`, closing a client ends the term of `Election.lead`, and waits for it."""
 
 from __future__ import annotations
 
@@ -65,23 +65,18 @@ class Leader:
 
 
 @pytest.mark.parametrize(
-    ("options", "calls", "closing_s"),
-    [
-        ({"stop_timeout_s": 10}, ["start", "stop", "next"], 2),
-        ({"stop_timeout_s": math.inf}, ["start", "stop", "next"], 2),
-        ({"stop_timeout_s": 1}, ["start", "next", "stop"], 1),
-        ({}, ["start", "next", "stop"], 0),
-    ],
+    ("options", "closing_s"),
+    [({"stop_timeout_s": 10}, 2), ({"stop_timeout_s": math.inf}, 2), ({"stop_timeout_s": 1}, 1), ({}, 0)],
 )
-async def test_closing_waits_for_the_term_as_long_as_it_was_told(kv, other, caplog, options, calls, closing_s) -> None:
+async def test_closing_waits_for_the_term_as_long_as_it_was_told(kv, other, caplog, options, closing_s) -> None:
     leader = Leader(2)
     leading = await leader.lead(kv, **options)
     succeeding, began_s = await leader.succeeded_by(other), now_s()
     await kv.close()
     assert now_s() - began_s == pytest.approx(closing_s, abs=0.1)
     await asyncio.gather(leading, succeeding)
-    assert leader.calls == calls
-    late = "the election 'name': the term has not ended within stop_timeout_s (1 s), so the next leader may start"
+    assert leader.calls == ["start", "stop", "next"]
+    late = "the election 'name': the term has not ended within stop_timeout_s (1 s), so the client closes without it"
     assert [message.startswith(late) for message in caplog.messages] == [True] * (closing_s == 1)
 
 
@@ -150,12 +145,13 @@ async def test_a_second_close_does_not_prolong_the_wait(kv) -> None:
     await leading
 
 
-async def test_a_cancelled_close_releases_the_leadership(node: FakeNode, kv) -> None:
+async def test_a_cancelled_close_leaves_the_leadership_to_its_work(node: FakeNode, kv) -> None:
     leading = await Leader(9).lead(kv, stop_timeout_s=60)
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(kv.close(), 1)
-    assert node.store.machine.keys == 0
+    assert node.store.machine.keys == 1
     await leading
+    assert node.store.machine.keys == 0
 
 
 async def test_work_that_closes_the_client_is_not_waited_for(node: FakeNode, kv) -> None:
@@ -189,8 +185,8 @@ async def test_a_client_that_is_not_entered_says_so(node: FakeNode) -> None:
 
 
 @pytest.mark.parametrize("closing", ["close", "block"])
-@pytest.mark.parametrize(("timeout_s", "calls"), [(10, ["start", "stop", "next"]), (1, ["start", "next", "stop"])])
-async def test_the_blocking_client_waits_too(node: FakeNode, other, closing: str, timeout_s: float, calls) -> None:
+@pytest.mark.parametrize("timeout_s", [10, 1])
+async def test_the_blocking_client_waits_too(node: FakeNode, other, closing: str, timeout_s: float) -> None:
     kv, open_kv = [await asyncio.to_thread(sync.connect(node.endpoint).__enter__) for _ in range(2)]
     leader = Leader(2)
 
@@ -205,7 +201,7 @@ async def test_the_blocking_client_waits_too(node: FakeNode, other, closing: str
     assert now_s() - began_s == pytest.approx(min(timeout_s, 2), abs=0.1)
     await asyncio.gather(leading, succeeding)
     await asyncio.to_thread(open_kv.close)
-    assert leader.calls == calls
+    assert leader.calls == ["start", "stop", "next"]
 
 
 async def test_no_term_begins_while_closing_waits_for_another(kv) -> None:

@@ -241,7 +241,7 @@ async def test_work_that_runs_nothing_is_refused_and_leaves_the_period_open(kv, 
     assert await run(list, period_s=1e7)
 
 
-async def test_a_block_that_never_asks_is_warned_and_works_as_a_lock(kv, blocking, caplog):
+async def test_a_block_that_never_asks_raises_at_its_end_and_releases_the_job(kv, blocking, caplog):
     ran = []
 
     async def block():
@@ -253,17 +253,16 @@ async def test_a_block_that_never_asks_is_warned_and_works_as_a_lock(kv, blockin
             ran.append("blocking")
 
     for blind in (block, partial(asyncio.to_thread, blocking_block)):
-        await blind()
-        await blind()
-    assert ran == ["asyncio", "asyncio", "blocking", "blocking"]
-    assert caplog.text.count("block never asked `is_done`") == 4
+        with pytest.raises(RuntimeError, match=r"the job 'name' never called `is_done` or `finish`.* to `run` instead"):
+            await blind()
+    assert ran == ["asyncio", "blocking"]
     assert not (await kv.range("name/")).entries
     for _ in range(2):
         async with PeriodicJob(kv, "name", 1e7) as job:
             if not await job.is_done(job.period):
                 ran.append("asked")
                 await job.finish(job.period)
-    assert (ran[4:], caplog.text.count("never asked")) == (["asked"], 4)
+    assert (ran[2:], caplog.text) == (["asked"], "")
 
 
 async def test_a_block_that_has_lost_the_job_says_so(kv, other):
@@ -374,7 +373,8 @@ async def test_a_schedule_outlasts_an_outage_of_the_cluster(node, clock, caplog)
 async def test_a_job_that_is_done_takes_no_lock_and_one_that_is_held_times_out(node, kv, other, clock):
     assert await PeriodicJob(kv, "name", HOUR_S).run(nothing)
     job = PeriodicJob(kv, "name", HOUR_S, timeout_s=1)
-    async with PeriodicJob(other, "name", DAY_S, value="host7"):
+    async with PeriodicJob(other, "name", DAY_S, value="host7") as daily:
+        assert not await daily.is_done(daily.period)
         assert (await job.run(nothing), len(node.received("acquire"))) == (False, 2)
         assert [one.value for one in await job.contenders()] == [b"host7"]
         clock.now_s += HOUR_S

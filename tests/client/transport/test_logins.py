@@ -3,10 +3,11 @@
 import asyncio
 import os
 import ssl
+from contextlib import suppress
 
 import pytest
 
-from paxoskv import LoginFailed, Unavailable, client
+from paxoskv import LeaseLost, Lock, LoginFailed, Unavailable, client
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.transport.connection import dial
 from paxoskv.client.transport.login import Login, Security
@@ -104,3 +105,11 @@ async def test_an_attempt_that_has_failed_is_not_said_to_be_waiting(trio):
     refusing.greeting = frame(protocol.encode(protocol.MAGIC, 0, "too many clients"))
     with pytest.raises(Unavailable, match=f"{refusing.endpoint}: refused: too many clients"):
         await client.connect([silent.endpoint, refusing.endpoint], user="ana", password="secret", timeout_s=3).open()
+
+
+async def test_work_that_outlasts_its_client_logs_in_again_to_release_its_lock(node, file):
+    with suppress(LeaseLost):
+        async with client.connect() as kv, Lock(kv, "name"):
+            await kv.close()
+            tried = accept_only(node, "first")
+    assert (tried, node.store.machine.leases) == (["token", "first"], 0)
