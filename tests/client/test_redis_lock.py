@@ -36,6 +36,31 @@ async def test_the_key_outlasts_its_client_and_nothing_renews_it(node, kv):
     assert not node.received("keep_alive")
 
 
+async def test_a_block_that_outlasts_its_client_keeps_the_key_until_it_ends(node, kv):
+    async with AsyncLock(kv.scoped("app/"), "name"):
+        await kv.close()
+        assert node.store.machine.keys == 1
+    assert node.store.machine.keys == 0
+
+    def block():
+        with sync.connect(node.endpoint) as blocking, Lock(blocking.scoped("app/"), "name"):
+            blocking.close()
+            assert node.store.machine.keys == 1
+
+    await asyncio.to_thread(block)
+    assert node.store.machine.keys == 0
+
+
+async def test_a_release_after_the_close_leaves_the_key_of_the_next_holder(node, kv):
+    await (lock := AsyncLock(kv, "name", timeout=1)).acquire()
+    node.store.pass_time(2)
+    await AsyncLock(kv, "name").acquire()
+    await kv.close()
+    with pytest.raises(LockNotOwnedError):
+        await lock.release()
+    assert node.store.machine.keys == 1
+
+
 @pytest.mark.parametrize(("given", "ttl_s"), [(1.0004, 1.001), (1e-9, 0.001), (1.1, 1.1), (Decimal("2.5"), 2.5)])
 async def test_a_ttl_is_rounded_up(kv, given, ttl_s):
     lock = AsyncLock(kv, "name", timeout=given)
