@@ -1,4 +1,4 @@
-"""Classes that have the interface and the meaning of another library's. They use only the client's public calls.
+"""Classes that have the interface and the meaning of another library's.
 
-`redis` has the lock of redis-py.
+`redis` has the lock of redis-py, and `redis_key` writes its keys.
 """

@@ -2,14 +2,15 @@
 
 import asyncio
 import copy
+import functools
 import math
 from decimal import Decimal
 
 import pytest
 
-from paxoskv import BadRequest, GuardFailed, Lock as OwnLock, OutcomeUnknown, Unavailable, client, sync
-from paxoskv.compat.redis import AsyncLock, Lock, LockError, LockNotOwnedError, _warn_of_script
-from tests.client.fake import hold
+from paxoskv import BadRequest, GuardFailed, OutcomeUnknown, Unavailable, client, sync
+from paxoskv.compat.redis import AsyncLock, Lock, LockError, LockNotOwnedError
+from tests.client.fake import hold, serve
 from tests.support import eventually
 
 pytestmark = pytest.mark.core
@@ -17,6 +18,11 @@ pytestmark = pytest.mark.core
 
 def apply_silently(connection, request):
     connection.node.store.apply(request[2])
+
+
+def if_creating(mishap, otherwise=serve):
+    """Let something happen to the transaction that takes the lock, which alone looks at the other classes."""
+    return lambda connection, request: (mishap if b"/.rwlock/" in request[2] else otherwise)(connection, request)
 
 
 def apply_held(node):
@@ -124,25 +130,25 @@ async def test_a_waiter_only_reads_until_the_key_is_gone(node, kv):
     assert not await lock.acquire(blocking_timeout=1)
     waiting = asyncio.create_task(lock.acquire())
     await asyncio.sleep(1)
-    assert not node.received("put_with")
+    assert not node.received("txn")
     await kv.delete("name")
     assert await waiting
-    assert len(node.received("put_with")) == 1
+    assert len(node.received("txn")) == 1
 
 
 @pytest.mark.parametrize("mishap", [hold, apply_silently], ids=["late", "applied"])
 @pytest.mark.parametrize("is_cancelled", [False, True], ids=["unknown", "cancelled"])
 async def test_an_acquire_in_doubt_leaves_no_key(node, kv, mishap, is_cancelled, caplog):
-    node.always["put_with"] = mishap
+    node.always["txn"] = if_creating(mishap)
     lock = AsyncLock(kv, "name")
     with pytest.raises(TimeoutError if is_cancelled else OutcomeUnknown):
         await asyncio.wait_for(lock.acquire(), 0.1 if is_cancelled else None)
     apply_held(node)
-    assert (await lock.locked(), lock.local.token, caplog.messages) == (False, None, [])
+    assert (node.store.machine.keys, lock.local.token, caplog.messages) == (0, None, [])
 
 
 async def test_an_acquire_in_doubt_spares_the_holder_of_a_chosen_token(node, kv):
-    node.always["put_with"] = hold
+    node.always["txn"] = if_creating(hold)
     failing = asyncio.create_task(AsyncLock(kv, "name").acquire(token="task 7"))
     await eventually(lambda: node.held)
     await kv.put("name", "task 7")
@@ -152,10 +158,10 @@ async def test_an_acquire_in_doubt_spares_the_holder_of_a_chosen_token(node, kv)
 
 
 async def test_a_cleanup_outlasts_its_caller_and_a_short_outage(node, kv, caplog):
-    node.always["put_with"], node.always["txn"] = apply_silently, hold
+    node.always["txn"] = if_creating(apply_silently, otherwise=hold)
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(AsyncLock(kv, "name").acquire(), 0.1)
-    assert node.store.machine.keys == 1
+    assert node.store.machine.get(b"name")
     node.always.clear()
     node.release()
     await eventually(lambda: not node.store.machine.keys)
@@ -163,7 +169,7 @@ async def test_a_cleanup_outlasts_its_caller_and_a_short_outage(node, kv, caplog
 
 
 async def test_a_cleanup_that_fails_warns(node, kv, caplog):
-    node.always["put_with"] = node.always["txn"] = hold
+    node.always["txn"] = hold
     with pytest.raises(OutcomeUnknown):
         await AsyncLock(kv, "name").acquire()
     await eventually(lambda: "the lock 'name' may have been taken by a call that failed" in caplog.text)
@@ -194,11 +200,6 @@ async def test_an_expired_holder_changes_nothing_of_its_successor(node, kv, capl
     assert copy.copy(lost.value).lock_name == "name"
 
 
-async def test_it_does_not_exclude_our_own_lock(kv):
-    async with OwnLock(kv, "name"):
-        assert await AsyncLock(kv, "name").acquire(blocking=False)
-
-
 @pytest.mark.parametrize("given", [-1, math.nan, math.inf, "10"])
 async def test_a_bad_timeout_is_refused_by_name(kv, given):
     with pytest.raises((BadRequest, TypeError), match=r"^timeout "):
@@ -217,21 +218,43 @@ async def test_the_wrong_kind_of_client_is_refused(node, kv):
         AsyncLock(sync.connect(node.endpoint), "name")
 
 
-@pytest.mark.parametrize("is_on_class", [False, True])
-@pytest.mark.parametrize(
-    ("name", "remedy"),
-    [("lua_extend", "replace_ttl=True"), ("lua_release", "do_release"), ("lua_reacquire", "do_reacquire")],
-)
-async def test_an_assigned_script_gets_one_warning_with_the_remedy(kv, caplog, name, remedy, is_on_class):
-    _warn_of_script.cache_clear()
-    setattr(AsyncLock(kv, "name"), name, None)
-    assert not caplog.messages
-    kind = type("Scripted", (AsyncLock,), {name: "script"} if is_on_class else {})
-    for _ in range(2):
-        async with kind(kv, "name", timeout=10) as lock:
-            if not is_on_class:
-                setattr(lock, name, "script")
-            assert getattr(lock, name) == "script"
-    [warning] = caplog.messages
-    assert name in warning
-    assert remedy in warning
+SCRIPTS = {"lua_extend": "replace_ttl=True", "lua_release": "do_release", "lua_reacquire": "do_reacquire"}
+
+
+@pytest.mark.parametrize(("name", "remedy"), SCRIPTS.items())
+async def test_a_script_that_would_be_ignored_is_refused_with_the_remedy(kv, name, remedy):
+    lock = AsyncLock(kv, "name")
+    setattr(lock, name, None)
+    with pytest.raises(TypeError, match=f"{name}: .*{remedy}"):
+        setattr(lock, name, "script")
+    assert getattr(lock, name) is None
+    with pytest.raises(TypeError, match=f"{name}: .*{remedy}"):
+        type("Scripted", (AsyncLock,), {name: "script"})(kv, "name")
+
+
+@pytest.mark.parametrize(("method", "args"), [("extend", [5]), ("release", []), ("reacquire", [])])
+async def test_a_script_that_a_class_gets_later_is_refused_when_it_would_run(node, kv, method, args):
+    kind = type("Scripted", (AsyncLock,), {})
+    lock = kind(kv, "name", timeout=10)
+    await lock.acquire()
+    setattr(kind, f"lua_{method}", "script")
+    revision = node.store.machine.revision
+    with pytest.raises(TypeError, match=f"lua_{method}"):
+        await getattr(lock, method)(*args)
+    assert node.store.machine.revision == revision
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+async def test_a_script_is_accepted_only_if_its_own_method_is_overridden(kv, name):
+    method = name.replace("lua_", "do_")
+
+    @functools.wraps(getattr(AsyncLock, method))
+    async def override(self, *args):
+        return await getattr(AsyncLock, method)(self, *args)
+
+    async with type("Overriding", (AsyncLock,), {name: "script", method: override})(kv, "name", timeout=10) as lock:
+        setattr(lock, name, "another script")
+        assert (await lock.extend(1), await lock.reacquire()) == (True, True)
+        for other in SCRIPTS.keys() - {name}:
+            with pytest.raises(TypeError):
+                setattr(lock, other, "script")

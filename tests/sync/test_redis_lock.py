@@ -57,12 +57,25 @@ def test_a_block_raises_if_the_lock_stays_taken(kv):
 
 
 def test_an_interrupted_acquire_leaves_no_key(node, kv):
-    node.plan["put_with"].append(lambda *request: (node.store.apply(request[1][2]), hold(*request)))
+    node.plan["txn"].append(lambda *request: (node.store.apply(request[1][2]), hold(*request)))
     presser = interrupt_when(lambda: await_held(node, 1))
     with pytest.raises(KeyboardInterrupt):
         Lock(kv, "name").acquire()
     presser.join()
-    assert not kv.get("name")
+    assert not kv.count("name").key_count
+
+
+def test_a_script_is_refused_unless_its_method_is_overridden(kv):
+    class Beat(Lock):
+        def do_extend(self, additional_time, replace_ttl):
+            return super().do_extend(additional_time, True)
+
+    with pytest.raises(TypeError, match="replace_ttl=True"):
+        Lock(kv, "name").lua_extend = "script"
+    with Beat(kv, "name", timeout=600) as lock:
+        lock.lua_extend = "script"
+        lock.extend(600)
+        assert kv.ttl("name") <= 600
 
 
 def test_redis_is_not_imported():

@@ -110,6 +110,7 @@ OWN = {
     protocol.SIZES: each(FOLDERS, READ, lambda prefix: (FRESH, prefix, b"", 10)),
     protocol.HOLDERS: each(FOLDERS, READ, lambda prefix: (prefix, b"", 0)),
     protocol.JOBS: each(FOLDERS, READ, lambda prefix: (prefix, b"")),
+    protocol.RIVALS: each(PREFIXES, BOTH, lambda prefix: (prefix + b"n/.lock/", prefix + b"n/.lock/1")),
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
     protocol.LEASE: once(ADMIN, (FRESH, 1 << 41)),  # not the user's own
     protocol.FOLLOW_KEYS: once(ANYBODY, ((7).to_bytes(8, "little"),) * 2),

@@ -10,8 +10,9 @@ an increasing `token`, a `guard` that the store checks within a transaction (P27
 A recipe's name is a key prefix. Its keys are under `NAME/.KIND/`, relative to the view that it was given. No recipe
 keeps a task, lease or watch after its block ends.
 
-Where to start reading: `wait_queue` (waiting under a lease), `waiter_lookup` (including etcd's clients), `retry`
-(outages and timeouts), `acquisitions_by_caller` (sharing an object), `locks`, `lock_listing`. The other recipes are
+Where to start reading: `wait_queue` (waiting under a lease), `waiter_lookup` (including etcd's clients), `rivals`
+(locks of other classes), `retry` (outages and timeouts), `acquisitions_by_caller` (sharing an object), `locks`,
+`lock_listing`. The other recipes are
 `election` with `election_retry`, `barrier` with `barrier_party`, `counter`, `cache` with `mirror`, `settings`,
 `registration` with `registration_keeper`, `partitioner` with `partitioner_member`, `rate_limiter` with `clock_periods`,
 `queue` with `free_items`, `queue_claims` and `queue_removal`, and `periodic_job` with `job_schedules`, `job_records`,

@@ -263,7 +263,7 @@ async def test_a_lock_that_somebody_else_got_is_told_even_before_the_next_renewa
 async def test_a_lost_answer_leaves_one_place_in_line(node: FakeNode, kv: client.Client, disturb: Any) -> None:
     """P25: neither the lease nor the place is made twice."""
     node.plan["grant"].append(disturb)
-    node.plan["put"].append(disturb)
+    node.plan["txn"].append(disturb)
     async with Lock(kv, "name") as lock:
         assert [entry.created async for entry in kv.scan("")] == [lock.token]
         assert node.store.machine.leases == 1
@@ -272,7 +272,7 @@ async def test_a_lost_answer_leaves_one_place_in_line(node: FakeNode, kv: client
 
 @pytest.mark.usefixtures("old_node")
 async def test_a_waiter_whose_place_is_in_doubt_leaves_the_line(node: FakeNode) -> None:
-    node.always["put"] = drop
+    node.always["txn"] = drop
     async with client.connect(node.endpoint, timeout_s=1) as kv:
         with pytest.raises((OutcomeUnknown, Unavailable)):
             await Lock(kv, "name").acquire()
@@ -308,7 +308,7 @@ async def test_misuse_is_told(kv: client.Client) -> None:
 
 
 async def test_locks_with_nested_names_are_independent(kv: client.Client) -> None:
-    async with Lock(kv, "a"), Lock(kv, "a/b"), Semaphore(kv, "a", 1), Lock(kv.scoped("a/"), "c"):
+    async with Lock(kv, "a"), Lock(kv, "a/b"), Semaphore(kv, "a/d", 1), Lock(kv.scoped("a/"), "c"):
         assert await Lock(kv, "a/c").holder() is not None
 
 

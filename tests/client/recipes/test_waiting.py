@@ -170,7 +170,7 @@ async def test_an_invalid_timeout_is_refused(kv: client.Client, limit: float, mo
 class TestWithoutAQuorum:
     """No node can say whose turn it is, and nobody may say that it is somebody else's."""
 
-    @pytest.mark.parametrize("name", ["grant", "put", "range"])
+    @pytest.mark.parametrize("name", ["grant", "txn", "range"])
     @pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), drop, hold])
     @pytest.mark.usefixtures("old_node")
     async def test_a_limited_wait_ends_with_the_reason(
@@ -206,7 +206,7 @@ class TestWithoutAQuorum:
 @pytest.mark.parametrize(
     "wrong", [refuse(protocol.UNAVAILABLE), refuse(protocol.OUTCOME_UNKNOWN), drop, apply_and_drop]
 )
-@pytest.mark.parametrize("name", ["grant", "put", "range", "keep_alive"])
+@pytest.mark.parametrize("name", ["grant", "txn", "range", "keep_alive"])
 @pytest.mark.usefixtures("old_node")
 async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
     node: FakeNode,
