@@ -19,13 +19,17 @@ from paxoskv.kv import lock_classes
 async def create(kv: Store, name: bytes, token: bytes, ttl_s: float | None) -> int | None:
     """Return the revision of the new key, or None if the key exists. Raises: BadRequest for another class."""
     directory = lock_classes.redis_directory(name)
-    with suppress(TooLarge):  # The other classes have longer keys than the marker, so none can have such a name.
-        if not rivals.are_hidden(kv, directory):
+    if not rivals.are_hidden(kv, directory):
+        try:
             with suppress(PermissionDenied):
                 return await _create_with_marker(kv, name, token, ttl_s)
+        except TooLarge:  # The other classes have longer keys than the marker, so none of them can have such a name.
+            return await _create_alone(kv, name, token, ttl_s)
+    with suppress(TooLarge):
         await rivals.refuse_hidden(kv, directory, name)
-    put = await kv.put(name, token, if_absent=True, ttl_s=ttl_s)
-    return put.revision if put else None
+    revision = await _create_alone(kv, name, token, ttl_s)
+    rivals.note_hidden(kv, directory)
+    return revision
 
 
 async def delete(kv: Store, name: bytes, token: bytes) -> bool:
@@ -57,6 +61,11 @@ async def _create_with_marker(kv: Store, name: bytes, token: bytes, ttl_s: float
         if done.of(key) is not None:
             return None
         await rivals.refuse_visible(kv, directory)
+
+
+async def _create_alone(kv: Store, name: bytes, token: bytes, ttl_s: float | None) -> int | None:
+    put = await kv.put(name, token, if_absent=True, ttl_s=ttl_s)
+    return put.revision if put else None
 
 
 async def _write_if(

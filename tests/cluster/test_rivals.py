@@ -10,13 +10,14 @@ from itertools import permutations
 import pytest
 
 import paxoskv
-from paxoskv import BadRequest, LeaseLost, sync, testing
+from paxoskv import BadRequest, LeaseLost, PermissionDenied, ops, sync, testing
 from paxoskv.client.admin import users
 from paxoskv.client.recipes import rivals
 from paxoskv.compat import redis
 from paxoskv.kv import permissions
 from paxoskv.launcher.process import THIS
 from paxoskv.net.passwords import make_verifier
+from paxoskv.node.access.audit import Audit
 from scripts.upgrade import COMMITS
 from tests.cluster.clusters import Cluster
 from tests.released.history import earlier_release
@@ -31,6 +32,7 @@ ROLES = {
     "recipes": (b"n/.", b"n//"),
     "prefix": (b"n/", b"n0"),
     "key": (b"n", b"n\0"),
+    "name": (b"n", b"o"),
 }
 """Each user has the role of the same name."""
 
@@ -120,6 +122,28 @@ def test_a_role_for_one_key_serves_the_lock_of_redis_py_and_is_refused_by_a_lock
             assert (lock.extend(600), lock.reacquire(), lock.acquire(blocking=False)) == (True, True, False)
         with CLASSES["Lock"](admin):
             assert_refused_without_a_key(admin, lock)
+
+
+@pytest.mark.parametrize(("user", "kind"), [("line", "Lock"), ("key", "redis")])
+def test_only_the_first_use_by_a_narrow_role_has_a_denied_request(endpoints, admin, user, kind, monkeypatch):
+    audited = []  # The log itself leaves out denials once a user has had many.
+    monkeypatch.setattr(Audit, "_log", lambda _, *line: audited.append(line))
+    with sync.connect(endpoints, **login(user)) as kv:
+        for _ in range(3):
+            lock = CLASSES[kind](kv)
+            assert lock.acquire()
+            lock.release()
+        with CLASSES["Semaphore"](admin):
+            assert_refused_without_a_key(admin, lock)
+    assert [outcome for who, *_, outcome in audited if who == user] == ["denied"]
+
+
+def test_a_denial_for_another_reason_does_not_hide_the_next_lock_of_redis_py(endpoints, admin):
+    with sync.connect(endpoints, **login("name")) as kv:
+        with pytest.raises(PermissionDenied):
+            redis.Lock(kv.guarded(ops.absent("secret")), "n").acquire()
+        with redis.Lock(kv, "n"):
+            assert_refused_without_a_key(admin, CLASSES["Lock"](admin))
 
 
 @pytest.mark.parametrize("user", ["line", "recipes"])

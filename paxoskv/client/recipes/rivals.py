@@ -37,6 +37,15 @@ def are_hidden(kv: Store, directory: bytes) -> bool:
     return not internals_for_recipes.features(kv).supports(_reading_rivals(kv, directory))
 
 
+def note_hidden(kv: Store, directory: bytes) -> None:
+    """Record that a key was denied with `conditions`, and allowed without them. A role has few such names.
+
+    The denial alone would not do. It may have had another cause, and the lock of redis-py would then omit its marker.
+    """
+    if (features := internals_for_recipes.features(kv)).supports(RIVALS):
+        features.on_refused(_reading_rivals(kv, directory))
+
+
 def conditions(directory: bytes, stale_marker: int = 0) -> list[Compare]:
     """Return the comparisons that hold if a lock has no rival. stale_marker: from `refuse_visible`."""
     lines = lock_classes.rival_lines(directory)
@@ -65,9 +74,7 @@ async def refuse_visible(kv: Store, directory: bytes) -> int:
 
 async def refuse_hidden(kv: Store, directory: bytes, key: bytes) -> None:
     """Ask the node before a key is put. Raises: BadRequest for a rival; PermissionDenied if the put would be denied."""
-    if await _ask(kv, directory, key) is not None:
-        # The user may take this lock but not see all keys around it. A role has few such names, so the list is short.
-        internals_for_recipes.features(kv).on_refused(_reading_rivals(kv, directory))
+    await _ask(kv, directory, key)
 
 
 async def must_wait(kv: Store, directory: bytes, key: bytes) -> bool:
