@@ -1,4 +1,4 @@
 """Classes that have the interface and the meaning of another library's.
 
-`redis` has the lock of redis-py, and `redis_key` writes its keys.
+`redis` has the lock of redis-py. `redis_key` writes its keys, and `redis_arguments` checks what it is given.
 """
