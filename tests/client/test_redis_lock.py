@@ -45,13 +45,13 @@ async def test_the_key_outlasts_its_client_and_nothing_renews_it(node, kv):
 async def test_a_block_that_outlasts_its_client_keeps_the_key_until_it_ends(node, kv):
     async with AsyncLock(kv.scoped("app/"), "name"):
         await kv.close()
-        assert node.store.machine.keys == 1
+        assert node.store.machine.get(b"app/name")
     assert node.store.machine.keys == 0
 
     def block():
         with sync.connect(node.endpoint) as blocking, Lock(blocking.scoped("app/"), "name"):
             blocking.close()
-            assert node.store.machine.keys == 1
+            assert node.store.machine.get(b"app/name")
 
     await asyncio.to_thread(block)
     assert node.store.machine.keys == 0
@@ -64,7 +64,7 @@ async def test_a_release_after_the_close_leaves_the_key_of_the_next_holder(node,
     await kv.close()
     with pytest.raises(LockNotOwnedError):
         await lock.release()
-    assert node.store.machine.keys == 1
+    assert node.store.machine.get(b"name")
 
 
 @pytest.mark.parametrize(("given", "ttl_s"), [(1.0004, 1.001), (1e-9, 0.001), (1.1, 1.1), (Decimal("2.5"), 2.5)])
@@ -216,6 +216,17 @@ async def test_the_wrong_kind_of_client_is_refused(node, kv):
         Lock(kv, "name")
     with pytest.raises(TypeError, match="Lock is for blocking code"):
         AsyncLock(sync.connect(node.endpoint), "name")
+
+
+async def test_the_work_of_transact_may_take_and_extend_the_lock(kv):
+    async def work(txn):
+        async with AsyncLock(kv.scoped("app/"), "name", timeout=10) as lock:
+            assert (await lock.extend(1), await lock.reacquire()) == (True, True)
+        assert await lock.do_acquire("token")
+        txn.put("done", "yes")
+
+    await kv.transact(work)
+    assert (await kv.get("done")).value == b"yes"
 
 
 SCRIPTS = {"lua_extend": "replace_ttl=True", "lua_release": "do_release", "lua_reacquire": "do_reacquire"}

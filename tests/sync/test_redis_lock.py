@@ -78,6 +78,17 @@ def test_a_script_is_refused_unless_its_method_is_overridden(kv):
         assert kv.ttl("name") <= 600
 
 
+def test_the_work_of_transact_may_take_and_extend_the_lock(kv):
+    def work(txn):
+        with Lock(kv.scoped("app/"), "name", timeout=600) as lock:
+            assert (lock.extend(1), lock.reacquire()) == (True, True)
+        assert lock.do_acquire("token")
+        txn.put("done", "yes")
+
+    kv.transact(work)
+    assert kv.get("done").value == b"yes"
+
+
 def test_redis_is_not_imported():
     program = "import sys, paxoskv.compat.redis; sys.exit('redis' in sys.modules)"
     assert subprocess.call([sys.executable, "-c", program], timeout=120) == 0
