@@ -11,13 +11,16 @@ from paxoskv.errors import BadRequest
 
 T = TypeVar("T")
 
-_SCRIPT_REMEDIES = {
-    "lua_extend": "to set the time instead of adding to it, call `extend(seconds, replace_ttl=True)`, or override"
-    " `do_extend` in a subclass",
-    "lua_release": "override `do_release` in a subclass",
-    "lua_reacquire": "override `do_reacquire` in a subclass",
+_METHODS_OF = {
+    "lua_extend": ["do_extend"],
+    "lua_release": ["do_release"],
+    "lua_reacquire": ["do_reacquire"],
+    "LUA_EXTEND_SCRIPT": ["do_extend"],
+    "LUA_RELEASE_SCRIPT": ["do_release"],
+    "LUA_REACQUIRE_SCRIPT": ["do_reacquire"],
+    "register_scripts": ["do_extend", "do_release", "do_reacquire"],
 }
-"""The attributes in which redis-py keeps its scripts. Programs such as RedBeat replace them."""
+"""The attributes through which programs such as RedBeat give redis-py a script, and the methods that may run it."""
 
 _METHODS_WITHOUT_LUA: list[object] = []
 
@@ -32,19 +35,24 @@ class WithoutLua:
     """Raises TypeError for a script, unless the program has replaced the method that would run it in redis-py."""
 
     def __setattr__(self, name: str, value: object) -> None:
-        if name in _SCRIPT_REMEDIES:
+        if name in _METHODS_OF:
             self._refuse_script(name, value)
         super().__setattr__(name, value)
 
-    def _refuse_scripts(self, *names: str) -> None:
-        """Check these attributes, or all. A class can be given a script at any time, which `__setattr__` misses."""
-        for name in names or _SCRIPT_REMEDIES:
-            self._refuse_script(name, getattr(self, name, None))
+    def _refuse_scripts(self, method: str | None = None) -> None:
+        """Check the scripts of one method, or all. A class can be given one at any time, which `__setattr__` misses."""
+        for name, methods in _METHODS_OF.items():
+            if method is None or method in methods:
+                self._refuse_script(name, getattr(self, name, None))
 
     def _refuse_script(self, name: str, script: object) -> None:
-        method = getattr(self, name.replace("lua_", "do_"))
-        if script is not None and getattr(method, "__func__", None) in _METHODS_WITHOUT_LUA:
-            raise TypeError(f"paxoskv runs no Lua, so it would ignore the script in {name}: {_SCRIPT_REMEDIES[name]}")
+        methods = _METHODS_OF[name]
+        functions = (getattr(getattr(self, method), "__func__", None) for method in methods)
+        if script is not None and all(function in _METHODS_WITHOUT_LUA for function in functions):
+            remedy = f"override `{'` or `'.join(methods)}` in a subclass"
+            if "do_extend" in methods:
+                remedy += ". To set the time instead of adding to it, call `extend(seconds, replace_ttl=True)`"
+            raise TypeError(f"paxoskv runs no Lua, so it would ignore the script in {name}: {remedy}")
 
 
 def to_bytes(what: str, given: object) -> bytes:

@@ -269,3 +269,12 @@ async def test_a_script_is_accepted_only_if_its_own_method_is_overridden(kv, nam
         for other in SCRIPTS.keys() - {name}:
             with pytest.raises(TypeError):
                 setattr(lock, other, "script")
+
+
+@pytest.mark.parametrize("method", ["extend", "release", "reacquire"])
+async def test_the_source_of_a_script_and_its_registration_are_refused_too(kv, method):
+    for name in (f"LUA_{method.upper()}_SCRIPT", "register_scripts"):
+        scripted = type("Scripted", (AsyncLock,), {name: "script"})
+        with pytest.raises(TypeError, match=f"{name}: .*do_{method}"):
+            scripted(kv, "name")
+        type("Overriding", (scripted,), {f"do_{method}": lambda *_: True})(kv, "name")

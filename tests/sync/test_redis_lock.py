@@ -78,6 +78,11 @@ def test_a_script_is_refused_unless_its_method_is_overridden(kv):
         assert kv.ttl("name") <= 600
 
 
+def test_the_source_of_a_script_is_refused_too(kv):
+    with pytest.raises(TypeError, match=r"LUA_RELEASE_SCRIPT: .*do_release"):
+        type("Scripted", (Lock,), {"LUA_RELEASE_SCRIPT": "script"})(kv, "name")
+
+
 def test_the_work_of_transact_may_take_and_extend_the_lock(kv):
     def work(txn):
         with Lock(kv.scoped("app/"), "name", timeout=600) as lock:
