@@ -92,10 +92,10 @@ class UnnamedFile(Destination):
 
     def begin(self, held: ExitStack) -> None:
         self._database = held.enter_context(unnamed_database("rw"))
-        self.path, self.stream, self.connection = self._database
+        self.path, self.stream, self.connection, _ = self._database
 
     def end_writing(self) -> None:
-        self._database.end_writing()
+        self._database.pass_to_stream()
 
     def connect(self) -> AbstractContextManager[sqlite3.Connection]:
         return nullcontext(self.connection)

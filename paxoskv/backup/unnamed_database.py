@@ -17,21 +17,30 @@ from paxoskv.internal.temp_directory import PREFIX, advising_tmpdir
 
 
 class UnnamedDatabase(NamedTuple):
-    """An open database. path: stands for it in messages. stream: its bytes. connection: the only way to its rows."""
+    """An open database. path: stands for it in messages. stream: its bytes. connection: the only way to its rows.
+
+    is_one_file: whether `connection` has opened the file of `stream`. Otherwise the bytes pass through memory.
+    """
 
     path: Path
     stream: BinaryIO
     connection: sqlite3.Connection
+    is_one_file: bool
 
-    def end_writing(self) -> None:
+    def pass_to_stream(self) -> None:
         """Make `stream` hold all that `connection` has committed, and later queries read it again. Raises: OSError."""
         self.connection.execute("PRAGMA shrink_memory")
-        if IS_WINDOWS:
-            try:
+        if not self.is_one_file:
+            with _fitting_into_memory("standard output"):
                 self.stream.write(self.connection.serialize())
-            except (MemoryError, sqlite3.OperationalError) as error:
-                problem = "on Windows, a backup for a pipe must fit into memory, and into 2 GiB. Give a file name"
-                raise OSError(ENOMEM, problem, "standard output") from error
+
+    def pass_to_connection(self) -> None:
+        """Make `connection` read all that was written to the file of `stream`. Raises: OSError."""
+        if not self.is_one_file:
+            self.stream.seek(0)
+            with _fitting_into_memory("standard input"):
+                if data := self.stream.read():  # SQLite would report an empty one as a lack of memory.
+                    self.connection.deserialize(data)
 
 
 @contextmanager
@@ -42,8 +51,19 @@ def unnamed_database(mode: Literal["ro", "rw"]) -> Iterator[UnnamedDatabase]:
     """
     with ExitStack() as held:
         with advising_tmpdir():
-            database = _deleted_on_close(mode, held) if IS_WINDOWS else _unlinked(mode, held)
+            database = _unlinked(mode, held) if _may_unlink() else _in_two_files(held)
         yield database
+
+
+def _may_unlink() -> bool:
+    """Whether a database stays usable if its file is unlinked while SQLite has it open.
+
+    Windows cannot unlink such a file, and SQLite cannot open one that is marked for deletion. Apple's own build of
+    SQLite, which marks the end of its source id, watches the file and fails every later query.
+    """
+    with closing(sqlite3.connect(":memory:")) as connection:
+        (source_id,) = connection.execute("SELECT sqlite_source_id()").fetchone()
+    return not (IS_WINDOWS or source_id.endswith("apl"))
 
 
 def _unlinked(mode: str, held: ExitStack) -> UnnamedDatabase:
@@ -56,15 +76,20 @@ def _unlinked(mode: str, held: ExitStack) -> UnnamedDatabase:
         raise OSError(EIO, f"SQLite cannot open {name} ({error})") from error
     finally:
         os.unlink(name)
-    return UnnamedDatabase(Path(name), stream, held.enter_context(closing(connection)))
+    return UnnamedDatabase(Path(name), stream, held.enter_context(closing(connection)), is_one_file=True)
 
 
-def _deleted_on_close(mode: str, held: ExitStack) -> UnnamedDatabase:
-    """Windows cannot unlink a file that SQLite has opened, and SQLite cannot open one that is marked for deletion.
-
-    So SQLite gets a temporary file of its own, and `end_writing` copies that. Windows deletes both when they close.
-    """
-    assert mode == "rw", "the commands that read a backup do not run on Windows"
+def _in_two_files(held: ExitStack) -> UnnamedDatabase:
+    """SQLite gets a temporary file of its own. The system deletes both files when they close."""
     stream = held.enter_context(TemporaryFile(prefix=PREFIX))  # noqa: SIM115 - `held` closes it
     connection = held.enter_context(closing(sqlite3.connect("", isolation_level=None)))
-    return UnnamedDatabase(Path(gettempdir(), f"{PREFIX}backup"), stream, connection)
+    return UnnamedDatabase(Path(gettempdir(), f"{PREFIX}backup"), stream, connection, is_one_file=False)
+
+
+@contextmanager
+def _fitting_into_memory(name: str) -> Iterator[None]:
+    try:
+        yield
+    except (MemoryError, OverflowError, sqlite3.OperationalError) as error:
+        problem = "on this system, a backup in a pipe must fit into memory, and into 2 GiB. Give a file name"
+        raise OSError(ENOMEM, problem, name) from error

@@ -38,4 +38,5 @@ def copy_of_input() -> Iterator[UnnamedDatabase]:
         except OSError as error:
             problem = f"standard input cannot be copied into {copy.path.parent}: {error.strerror or error}"
             raise Failure(USAGE, "unwritable", f"{problem}. Set TMPDIR to another directory") from None
+        copy.pass_to_connection()
         yield copy

@@ -14,6 +14,7 @@ from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.import_parser import BadLine, Line
+from paxoskv.kv.operations import TTL_MS_MAX
 
 BATCH_KEYS = 60
 """Keys per transaction. A transaction has at most 128 operations, and each key needs two."""
@@ -58,7 +59,7 @@ def chosen(lines: Iterable[Line], rules: ImportOptions, skipped: Counter[str]) -
 
 
 def _why_skipped(line: Line, rules: ImportOptions) -> str | None:
-    """Raises: BadLine for a TTL that is to be kept, but cannot be read."""
+    """Raises: BadLine for a TTL that is to be kept, but cannot be read or stored."""
     if line.number < rules.from_line:
         return f"before line {rules.from_line}"
     if not line.has_lease:
@@ -67,8 +68,10 @@ def _why_skipped(line: Line, rules: ImportOptions) -> str | None:
         return None if rules.skip_leased is False else LEASED
     if not rules.keep_ttl:
         return LEASED if rules.skip_leased else None
-    if line.bad_ttl:
-        raise BadLine(line.number, f"{line.bad_ttl}. To make the keys permanent, use --no-keep-ttl")
+    is_too_long = (line.ttl_s or 0) * 1000 > TTL_MS_MAX  # as from a Unix time in milliseconds
+    if line.bad_ttl or is_too_long:
+        problem = line.bad_ttl or f"key {shown(line.key)} would live for over 100 years: check the unit of its expiry"
+        raise BadLine(line.number, f"{problem}. To make the keys permanent, use --no-keep-ttl")
     return None if line.ttl_s else _EXPIRED
 
 

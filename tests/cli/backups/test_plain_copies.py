@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import sqlite3
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -218,3 +219,32 @@ def test_a_backup_with_large_pages_that_exceeds_sqlites_cache_is_restored_from_a
     feed(monkeypatch, write(Path("large"), sent(d.machine)).path.read_bytes())
     assert call("restore", "-", "--dir", "new", "--nodes", "1").code == 0
     assert call("inspect", "new/node1", "-o", "json").document["keys"] == 800
+
+
+@pytest.fixture
+def apples_sqlite(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It has a source id of its own, and fails once the file of a database is unlinked."""
+
+    class Connection(sqlite3.Connection):
+        def __init__(self, database, **options) -> None:
+            super().__init__(database, **options)
+            self.create_function("sqlite_source_id", 0, lambda: "2022-10-14 20:58:05 554764a6aapl")
+            self.file = super().execute("PRAGMA database_list").fetchone()[2]
+
+        def execute(self, *arguments):
+            if self.file and not os.path.exists(self.file):
+                raise sqlite3.OperationalError("disk I/O error")
+            return super().execute(*arguments)
+
+    monkeypatch.setattr(sqlite3, "connect", Connection)
+
+
+@pytest.mark.usefixtures("apples_sqlite")
+async def test_backups_pass_through_pipes_with_apples_sqlite(shell: Shell, call: Call, monkeypatch) -> None:
+    give(shell.nodes[0])
+    piped = await shell("backup", "-")
+    feed(monkeypatch, piped.out)
+    assert call("inspect", "-", "-o", "json").document["digest"] == machine_of(1).digest()
+    for given, code in ((b"", 2), (b"no backup", 2), (piped.out[:-1], 5)):
+        feed(monkeypatch, given)
+        assert call("inspect", "-").code == code

@@ -75,6 +75,11 @@ def test_standard_output_has_one_use(call: Call, folder: Path, line: str, proble
     assert os.listdir(folder) == []
 
 
+async def test_an_empty_name_does_not_rotate_the_backups_in_the_current_folder(shell: Shell, folder: Path) -> None:
+    outcome = await shell("backup", "--keep-days", "1", "")
+    assert (outcome.code, "the name is empty" in outcome.err, os.listdir(folder)) == (2, True, [])
+
+
 async def test_a_file_may_be_named_like_the_stream(shell: Shell, folder: Path) -> None:
     assert (await shell("export", "--file", "./-")).code == 0
     assert os.listdir(folder) == ["-"]

@@ -124,3 +124,13 @@ def test_a_role_that_may_only_write_still_deletes_a_range(run, kv, monkeypatch, 
 async def test_cas_with_revision_zero_creates_a_missing_key(shell):
     codes = [(await shell("cas", "k", value, "--revision", "0")).code for value in ("first", "second")]
     assert (codes, shell.value(b"k")) == ([0, 1], b"first")
+
+
+def test_an_empty_name_does_not_change_the_password_of_the_caller(run, monkeypatch):
+    monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
+    assert run("user", "add", "root").code == 0
+    monkeypatch.setenv("PAXOSKV_PASSWORD", "correct-horse")
+    monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "meant for ana")
+    refused = run("--user", "root", "user", "password", "")
+    assert (refused.code, "NAME is empty" in refused.err) == (2, True)
+    assert run("--user", "root", "put", "k", "v").code == 0

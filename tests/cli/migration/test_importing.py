@@ -218,7 +218,8 @@ async def test_an_empty_input_fails_unless_it_is_allowed(shell: Shell, tmp_path:
 @pytest.mark.parametrize(
     ("fields", "problem"),
     [
-        ({"ttl": 1e30}, "key 'a' is refused"),
+        ({"ttl": 1e30}, "key 'a' would live for over 100 years"),
+        ({"expireat": 1_900_000_000_000}, "key 'a' would live for over 100 years"),
         ({"ttl": "30s"}, 'has a "ttl" that is not a number'),
         ({"expiration": "01/02/2031"}, 'has an "expiration" that is no Unix time'),
         ({"expiration": "2031-01-02 12:00"}, 'has an "expiration" that is no Unix time'),
@@ -229,7 +230,7 @@ async def test_a_ttl_that_cannot_be_kept_is_not_guessed(
 ) -> None:
     path = written(tmp_path / "f", {"a": "1"}, **fields)
     outcome = await shell("import", path)
-    assert (outcome.code, f"line 1: {problem}" in outcome.err) == (2, True)
+    assert (outcome.code, f"line 1: {problem}" in outcome.err, "Nothing was imported" in outcome.err) == (2, True, True)
     outcome = await shell("import", path, "--no-keep-ttl")
     assert (outcome.code, "1 key had a lease or a time to live" in outcome.err) == (0, True)
 
