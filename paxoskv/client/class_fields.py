@@ -81,6 +81,12 @@ def written_names(kind: Any) -> Mapping[str, str]:
     return {name: aliases.get(name) or name for name in written if name != "model_extra"}
 
 
+def array_length(kind: Any) -> int | None:
+    """Return the number of items that a struct with `array_like` reads, and None for another class."""
+    config = getattr(kind, "__struct_config__", None)
+    return len(kind.__struct_fields__) + (config.tag is not None) if config and config.array_like else None
+
+
 @lru_cache(maxsize=256)
 def accepted_names(kind: Any) -> Mapping[str, str]:
     """Return each name under which a stored value may have a field of a class, with the name that the class writes."""

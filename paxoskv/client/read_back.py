@@ -29,8 +29,9 @@ _CHANGED = (
     f" its serializer. If the change is intended, silence the logger {__name__}"
 )
 _LOST = (
-    "not written: {} would be lost when it is read back. Declare its exact type, and give a field one `alias` for both"
-    " directions. JSON has no infinity or NaN. To leave a field of a model out on purpose, give it `exclude=True`"
+    "not written: {} would be lost when it is read back. Declare its exact type, give each class of a union a"
+    " `Literal` tag, and give a field one `alias` for both directions. JSON has no infinity or NaN. To leave a field of"
+    " a model out on purpose, give it `exclude=True`"
 )
 
 _SCALARS = frozenset({str, int, float, bool, type(None)})
@@ -107,9 +108,8 @@ def _is_lost(holders: list[tuple[object, _Place]], given: Any, read: Any) -> boo
     if isinstance(given, Mapping) and isinstance(read, Mapping):
         return sum(map(bool, read.values())) < sum(map(bool, given.values()))
     kinds: tuple[type, type] = type(given), type(read)
-    ours, theirs = map(field_names, kinds)
-    if ours is not None and theirs is not None:  # It is read as another class of a union.
-        return not set(ours) <= set(theirs)
+    if None not in map(field_names, kinds):  # It is read as another class of a union, and its class is data too.
+        return True
     return read is None and bool(given)
 
 

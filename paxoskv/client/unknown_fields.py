@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, NamedTuple, TypeGuard, TypeVar
 
-from paxoskv.client.class_fields import accepted_names
+from paxoskv.client.class_fields import accepted_names, array_length
 from paxoskv.client.codecs import CheckedCodec, Codec, decode_value
 from paxoskv.client.value_parts import (
     Contents,
@@ -158,8 +158,10 @@ def _original(place: Hashable, known: Part, stored: Any) -> _Original:
         kind: type = type(known.owner)
         original.dropped = {name: member for name, member in stored.items() if name not in known.json}
         members = {accepted_names(kind).get(name): member for name, member in original.dropped.items()} | stored
-    elif type(stored) is type(known.json) is list and known.parts:
-        members = _stored_items(known, stored)
+    elif type(stored) is type(known.json) is list:
+        if (length := array_length(type(known.owner))) is not None and len(stored) > length:
+            raise ValueError("a struct with `array_like` has no names for them")
+        members = _stored_items(known, stored) if known.parts else {}
     original.parts = {at: _original((place, at), part, members.get(at)) for at, part in known.parts.items()}
     return original
 

@@ -159,6 +159,12 @@ def test_an_object_that_is_read_as_a_smaller_class_of_its_union_is_refused():
     assert lost(in_model(flat | deep, deep(z=1), Field(union_mode="left_to_right"))) == ["Box.item"]
 
 
+@pytest.mark.parametrize("more", [{}, {"by": (str, "")}])
+def test_an_object_that_is_read_as_another_class_with_all_its_fields_is_refused(more):
+    paid, refunded = pydantic.create_model("Paid", id=(int, 0), **more), pydantic.create_model("Refunded", id=(int, 0))
+    assert lost(in_model(paid | refunded, refunded(id=1))) == ["Box.item"]
+
+
 WRITES = {
     "put": lambda view, value: view.put("k", value),
     "put_many": lambda view, value: view.put_many({"a": OneWay(), "k": value}),

@@ -277,6 +277,19 @@ async def test_an_update_that_would_wipe_a_document_is_refused(kv, blocking, cod
     assert await kv.typed(codec).get("k") == blocking.typed(codec).get("k") == value
 
 
+async def test_an_update_that_forgets_to_return_the_first_value_of_a_key_is_refused(kv, blocking):
+    def add(cart):
+        cart = cart or []
+        cart.append("pen")
+
+    with pytest.raises(BadRequest, match="must also return it"):
+        await kv.typed(JSON).update("cart", add)
+    with pytest.raises(BadRequest, match="must also return it"):
+        blocking.typed(JSON).update("cart", add)
+    assert not await kv.get("cart")
+    assert not blocking.get("cart")
+
+
 @pytest.mark.parametrize(("codec", "value"), [(JSON, "["), (JSON, None), (int | None, 1)])
 def test_an_update_may_replace_a_scalar_with_null(blocking, codec, value):
     blocking.typed(codec).put("k", value)

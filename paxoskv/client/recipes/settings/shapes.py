@@ -55,6 +55,11 @@ class Folder(dict[Any, Any]):
 
     kind: type | None = None
 
+    def value(self, name: str, otherwise: Any) -> Any:
+        """Return the value under a name, whether a key or a default has given it."""
+        part = self.get(name, otherwise)
+        return part.value if isinstance(part, Default) else part
+
 
 class Field(NamedTuple):
     """A field of a class. paths: the names under which it is read, the preferred one first.
@@ -145,9 +150,10 @@ class Shape:
 
     def members_for(self, folder: Folder) -> list[Shape]:
         """Return the members of a union that a folder may stand for, by its tags and by the default that it changes."""
-        values = {name: part.value if isinstance(part, Default) else part for name, part in folder.items()}
-        tagged = [one for one in self.members if all(values.get(name, of[0]) in of for name, of in one.tags.items())]
-        own = [one for one in tagged if one.bare is folder.kind and values.keys() <= one.named.keys()]
+        if len(self.members) == 1:
+            return self.members
+        tagged = [one for one in self.members if all(folder.value(name, of[0]) in of for name, of in one.tags.items())]
+        own = [one for one in tagged if one.bare is folder.kind and folder.keys() <= one.named.keys()]
         return own or (tagged if any(one.is_folder for one in tagged) else self.members)
 
     @property
