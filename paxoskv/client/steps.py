@@ -31,6 +31,12 @@ class Guard(tuple[int, int, bytes, None, int]):
     __slots__ = ()
 
 
+class WholeKeys(Operation[T]):
+    """An operation on full keys, to which no view adds its prefix."""
+
+    __slots__ = ()
+
+
 def to_operations(what: str, given: Iterable[Operation[Any]]) -> tuple[Operation[Any], ...]:
     """Check and return a branch of a transaction. Raises: TypeError."""
     return to_items(what, "a list of operations made by `paxoskv.ops`", given, _is_operation)
@@ -58,7 +64,7 @@ def range_options(descending: bool, keys_only: bool) -> int:
 
 def scoped(operation: operations.Operation, scope: bytes) -> operations.Operation:
     """Return an operation with `scope` added to each of its keys."""
-    if not scope:
+    if not scope or isinstance(operation, WholeKeys):
         return operation
     op, *arguments = operation
     if op == operations.TXN:

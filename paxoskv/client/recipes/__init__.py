@@ -15,7 +15,8 @@ Where to start reading: `wait_queue` (waiting under a lease), `waiter_lookup` (i
 `lock_listing`. The other recipes are
 `election` with `election_retry`, `barrier` with `barrier_party`, `counter`, `cache` with `mirror`, `settings`,
 `registration` with `registration_keeper`, `partitioner` with `partitioner_member`, `rate_limiter` with `clock_periods`,
-`queue` with `free_items`, `queue_claims` and `queue_removal`, and `periodic_job` with `job_schedules`, `job_records`,
+`queue` with `free_items`, `queue_claims`, `queue_removal`, `queue_schedules`, `queue_records`, `queue_mover`,
+`queue_sweep` and `clock_check`, and `periodic_job` with `job_schedules`, `job_records`,
 `job_decisions` (what to do when), `job_attempt_runner` (outcomes), `work` (calling the user's function), `timetable`
 (keeping schedules) and `scheduler`.
 """
@@ -30,6 +31,7 @@ from paxoskv.client.recipes.locks import Contender, Lock, RWLock, Semaphore
 from paxoskv.client.recipes.partitioner import Partitioner
 from paxoskv.client.recipes.periodic_job import PeriodicJob
 from paxoskv.client.recipes.queue import Claim, Item, Queue
+from paxoskv.client.recipes.queue_schedules import Schedule
 from paxoskv.client.recipes.rate_limiter import Hit, RateLimiter
 from paxoskv.client.recipes.registration import Registration
 from paxoskv.client.recipes.scheduler import Scheduler
@@ -53,6 +55,7 @@ __all__ = [
     "RWLock",
     "RateLimiter",
     "Registration",
+    "Schedule",
     "Scheduler",
     "Semaphore",
     "Settings",

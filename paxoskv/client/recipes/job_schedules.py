@@ -100,7 +100,7 @@ class Cron(Schedule):
     begins with * follows the clocks. cronsim sees only times without a zone: it can loop for ever in some zones.
     """
 
-    def __init__(self, expression: str, zone: tzinfo) -> None:
+    def __init__(self, expression: str, zone: tzinfo, *, interval_advice: str = _GIVE_INTERVAL) -> None:
         from cronsim import CronSim, CronSimError  # most programs have no schedule
 
         if not isinstance(expression, str):
@@ -117,8 +117,9 @@ class Cron(Schedule):
             next(CronSim(self._expression, _EPOCH))
         except (CronSimError, StopIteration) as error:
             why = str(error).lower() or "no day matches it"
-            raise BadRequest(f"{shown(expression)} is no cron expression ({why}): {_advise(words)}") from None
-        _refuse_long_steps(self._expression)
+            advice = _advise(words, interval_advice)
+            raise BadRequest(f"{shown(expression)} is no cron expression ({why}): {advice}") from None
+        _refuse_long_steps(self._expression, interval_advice)
         minute, hour = self._expression.split()[-5:-3]
         self._follows_clocks = minute.startswith("*") or hour.startswith("*")
         self.at(now_s())  # refuses an expression whose times are all skipped
@@ -167,7 +168,7 @@ def _times_of(reading: datetime, zone: tzinfo) -> list[float]:
     return [time_s for time_s in times_s if datetime.fromtimestamp(time_s, zone).replace(tzinfo=None) == reading]
 
 
-def _refuse_long_steps(expression: str) -> None:
+def _refuse_long_steps(expression: str, interval_advice: str) -> None:
     """Raises: BadRequest for a step such as */90 minutes in a valid expression. Cron would run that every hour."""
     # The first field is optional, so the fields are paired with their names from the end.
     for field, (name, length) in zip(reversed(expression.split()), reversed(_FIELD_LENGTHS.items()), strict=False):
@@ -175,16 +176,16 @@ def _refuse_long_steps(expression: str) -> None:
         if step > length:
             raise BadRequest(
                 f"{shown(expression)} would run more often than every {step} {name}s, because a step starts again after"
-                f" the {length} {name}s of its field: {_GIVE_INTERVAL}"
+                f" the {length} {name}s of its field: {interval_advice}"
             )
 
 
-def _advise(words: str) -> str:
+def _advise(words: str, interval_advice: str) -> str:
     """Return how to write an expression that was refused, which may be in the dialect of another scheduler."""
     if found := re.fullmatch(r"(?:CRON_)?TZ=(\S+) (.+)", words):
         return f"write {shown(found[2])}, and give the zone as timezone={shown(found[1])}, or with --timezone"
     if words.lower().startswith(("@every", "rate(")):
-        return _GIVE_INTERVAL
+        return interval_advice
     fields = words.split()
     if len(fields) in (5, 6) and "?" in (fields[-3], fields[-1]):
         return f"write * for ?, as in {shown(words.replace('?', '*'))}. Monday is 1 here, and 2 in Quartz"
@@ -195,15 +196,16 @@ def _advise(words: str) -> str:
 def to_schedule(period_s: float | str | None, cron: str | None, timezone: str | tzinfo | None) -> Schedule:
     """Return the schedule for the arguments of a job. Raises: TypeError, BadRequest."""
     if cron is not None and period_s is None:
-        return Cron(cron, UTC if timezone is None else _to_zone(timezone))
+        return Cron(cron, UTC if timezone is None else to_zone(timezone))
     if cron is not None or period_s is None:
         raise TypeError("a job needs either period_s or cron, such as cron='30 3 * * *'")
     if isinstance(period_s, str):
         raise TypeError(f"the period must be a number of seconds: for a cron expression, pass cron={shown(period_s)}")
-    return Fixed(period_s) if timezone is None else Days(period_s, _to_zone(timezone))
+    return Fixed(period_s) if timezone is None else Days(period_s, to_zone(timezone))
 
 
-def _to_zone(given: str | tzinfo) -> tzinfo:
+def to_zone(given: str | tzinfo) -> tzinfo:
+    """Return the zone with a name, or a given zone. Raises: TypeError, BadRequest."""
     from zoneinfo import ZoneInfo
 
     name = getattr(given, "zone", given)  # the zones of pytz have a wrong offset unless pytz itself applies them

@@ -6,7 +6,7 @@ from collections import ChainMap
 from itertools import islice
 from typing import Any
 
-from paxoskv.kv import command_schema, wait_queues
+from paxoskv.kv import command_schema, queue_keys, wait_queues
 from paxoskv.kv.apply.execution import holds_for, is_met
 from paxoskv.kv.key_records import HEADER_BYTES, LEASE, header
 from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
@@ -54,6 +54,18 @@ def is_essential(command: command_schema.Command) -> bool:
             return all(map(is_essential, command.then + command.otherwise))
         case _:
             return isinstance(command, command_schema.Operation) and command.effect in ("delete", "read")
+
+
+def is_move(command: command_schema.Command) -> bool:
+    """Whether a command makes items of a queue's due keys. Without that, workers could not empty a full store.
+
+    Only a move begins with a comparison of a waiting key. A put into the same queue does not, and is refused.
+    """
+    if not isinstance(command, command_schema.Txn) or not command.compares:
+        return False
+    _, _, first, _, _ = command.compares[0]
+    name, found, _ = first.partition(queue_keys.DIRECTORY + b"waiting/")
+    return bool(found) and all(start.startswith(name + queue_keys.DIRECTORY) for _, start, _ in command.needs())
 
 
 def is_long_grant(command: command_schema.Command) -> bool:

@@ -13,7 +13,14 @@ from typing import Any
 
 from paxoskv.kv.command_schema import Command
 from paxoskv.kv.commands import NUMBER_MAX, close_session
-from paxoskv.kv.estimates.memory_growth import GROWTH_MAX, GrowthEstimator, is_essential, is_long_grant, is_small_change
+from paxoskv.kv.estimates.memory_growth import (
+    GROWTH_MAX,
+    GrowthEstimator,
+    is_essential,
+    is_long_grant,
+    is_move,
+    is_small_change,
+)
 from paxoskv.kv.limits import QUOTA_BYTES_MAX
 from paxoskv.kv.members import VOTER
 from paxoskv.kv.permissions import Permissions
@@ -211,9 +218,9 @@ class Quota:
 def _allowance_bytes(command: Command, size_bytes: int, reserve_bytes: int, usage: Usage) -> int:
     """Return how much a command may take from what is left of the reserve.
 
-    Small changes and long leases leave half of it to locks.
+    Small changes, long leases and the moves of queues leave half of it to locks and claims.
     """
     shared_bytes = reserve_bytes - usage.reserve_bytes // 2
     if is_essential(command):
         return shared_bytes if is_long_grant(command) else reserve_bytes
-    return shared_bytes if is_small_change(command, size_bytes) else 0
+    return shared_bytes if is_small_change(command, size_bytes) or is_move(command) else 0

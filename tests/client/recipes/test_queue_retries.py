@@ -149,7 +149,7 @@ async def test_a_failure_that_cannot_be_recorded_gives_the_item_back(node, caplo
 
 
 async def test_counters_that_released_consumers_leave_are_removed(kv, monkeypatch):
-    monkeypatch.setattr(queue_claims, "_SWEEP_ITEMS", 4)
+    monkeypatch.setattr(queue_claims, "SWEEP_ITEMS", 4)
     queue = await filled(kv, *"1234")
     await fail(queue)
     await kv.delete(queue._keys.item(1))
@@ -160,7 +160,7 @@ async def test_counters_that_released_consumers_leave_are_removed(kv, monkeypatc
 
 
 async def test_the_counter_of_a_waiting_item_is_not_removed(node, kv, monkeypatch):
-    monkeypatch.setattr(queue_claims, "_SWEEP_ITEMS", 4)
+    monkeypatch.setattr(queue_claims, "SWEEP_ITEMS", 4)
     queue = await filled(kv, *"1234", retry_delay_s=600)
     for _ in range(4):
         await fail(queue)
@@ -235,7 +235,7 @@ async def test_an_item_that_is_gone_right_after_its_claim_is_not_handed_out(node
 
 
 async def test_a_sweep_spares_the_counters_of_recent_items(kv, monkeypatch):
-    monkeypatch.setattr(queue_claims, "_SWEEP_ITEMS", 4)
+    monkeypatch.setattr(queue_claims, "SWEEP_ITEMS", 4)
     queue = await filled(kv, *"1234", retry_delay_s=600)
     await queue.get()
     for _ in range(3):

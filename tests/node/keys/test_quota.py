@@ -10,6 +10,7 @@ from paxoskv.kv import commands, operations as ops, permissions as actions, repl
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.kv.permissions import Permissions
+from paxoskv.kv.queue_keys import QueueLayout
 from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
 from paxoskv.net.peer_handshake import Announcement
@@ -154,6 +155,21 @@ def test_a_full_store_takes_small_changes_of_keys_from_half_of_its_reserve(leade
     answers = [leader.run(leader.next(ops.put(b"1", VALUE + bytes(100 * step)))) for step in range(1, 90)]
     assert (is_applied(answers[70]), is_over_quota(answers[-1])) == (True, True)
     assert is_applied(leader.run(leader.next(ops.put(b"name/.lock/1", bytes(7000)))))
+
+
+def test_a_full_store_takes_the_moves_of_a_queue_from_half_of_its_reserve_and_no_puts(leader):
+    keys = QueueLayout(b"tasks/.queue/")
+
+    def write(compared, written):
+        compare = ops.compare(ops.MODIFIED, ops.EQUAL, compared, 0)
+        return leader.run(leader.next(ops.txn([compare], [ops.put(written, bytes(1000))])))
+
+    leader.fill()
+    assert is_over_quota(write(keys.record(b"k"), keys.item(1)))
+    assert is_over_quota(write(keys.waiting(1, b"k"), b"outside"))
+    answers = [write(keys.waiting(1, b"k"), keys.item(number)) for number in range(20)]
+    assert (is_applied(answers[0]), is_over_quota(answers[-1])) == (True, True)
+    assert is_applied(write(keys.item(99), keys.claim(1)))
 
 
 def test_a_full_store_grants_long_leases_but_a_leak_of_them_leaves_room_for_locks_and_jobs(leader):
