@@ -73,6 +73,12 @@ class QueueLayout:
         """Return the key that makes workers look at a record at some time."""
         return b"%b%0*d/%b" % (self.all_waiting, _TIME_DIGITS, time_ms, key)
 
+    def number_of(self, key: bytes) -> int | None:
+        """Return the number in the key of an item or a claim. A key that no queue has written gives None."""
+        directory, _, number = key.rpartition(b"/")
+        is_number = number and not number.strip(b"0123456789abcdef")
+        return int(number, 16) if is_number and directory + b"/" in (self.items, self.claims) else None
+
     def split_waiting(self, waiting: bytes) -> tuple[int, bytes]:
         """Return the time and the program's key in a waiting key. One that no queue has written gives 0 and b""."""
         time_ms, _, key = waiting.removeprefix(self.all_waiting).partition(b"/")

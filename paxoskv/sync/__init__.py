@@ -20,8 +20,8 @@ has a real thread, and a call blocks only its own greenlet.
 
 Where to start reading: `client` (connecting), `lazy_connect` (when that happens), `store`, `recipes` and `mirrors` (one
 line per call), `facade` (wraps coroutines), `loop_thread` (the loop, and cleanup after an interrupt), `embedded` (a
-client with its own node), `scheduler` and `job_threads` (threads for their work), `daemon_thread_exit` (daemon threads
-at the exit), `tracing` (spans).
+client with its own node), `scheduler` and `queue` with `job_threads` and `work_threads` (threads for their work),
+`daemon_thread_exit` (daemon threads at the exit), `tracing` (spans).
 """
 
 from __future__ import annotations
@@ -29,15 +29,14 @@ from __future__ import annotations
 from paxoskv.sync.client import Client, close_all, connect, node_status
 from paxoskv.sync.embedded import EmbeddedClient, serve
 from paxoskv.sync.mirrors import Cache, Settings
+from paxoskv.sync.queue import Claim, Queue
 from paxoskv.sync.recipes import (
     Barrier,
-    Claim,
     Counter,
     Election,
     Lock,
     Partitioner,
     PeriodicJob,
-    Queue,
     RateLimiter,
     Registration,
     RWLock,

@@ -30,10 +30,10 @@ from paxoskv.client.tracing.operations import (
 )
 from paxoskv.client.tracing.spans import IN_CALL, Span, Tracer
 from paxoskv.errors import LeaseLost, PaxoskvError
-from paxoskv.sync import mirrors, recipes, store
+from paxoskv.sync import mirrors, queue, recipes, store
 from paxoskv.sync.loop_thread import SHARED, left
 
-_CLASSES = {**vars(mirrors), **vars(store), **vars(recipes)}
+_CLASSES = {**vars(mirrors), **vars(store), **vars(recipes), **vars(queue)}
 
 _BLOCKING_NAMES = {"__aenter__": "__enter__", "__aexit__": "__exit__", "_acquire": "acquire"}
 

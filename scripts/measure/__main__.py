@@ -13,7 +13,19 @@ import click
 import msgspec
 
 import paxoskv
-from scripts.measure import bad_links, distance, growth, loads, locks, overload, page, recovery, size, whole_run
+from scripts.measure import (
+    bad_links,
+    distance,
+    growth,
+    loads,
+    locks,
+    overload,
+    page,
+    recovery,
+    size,
+    timed_items,
+    whole_run,
+)
 from scripts.measure.growth_units import RECIPES
 from scripts.measure.meters import require_proc
 from scripts.measure.results import Table
@@ -53,7 +65,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure paxoskv with throwaway clusters. `page` runs the other commands, except `bare` and `growth`."""
+    """Measure paxoskv with throwaway clusters. `page` runs the others, except `bare`, `growth` and `queue`."""
     require_proc()
     # pip compiles what it installs. In a checkout with PYTHONDONTWRITEBYTECODE, each node would compile at every start.
     if not compileall.compile_dir(Path(paxoskv.__file__).parent, quiet=2):
@@ -218,6 +230,18 @@ def growth_command(
     click.echo(msgspec.json.encode({"rows": rows}) if output == "json" else growth.markdown(rows))
     if excesses := list(growth.excesses(rows)):
         raise click.ClickException("\n".join(["these counts have grown with age by more than half:", *excesses]))
+
+
+@main.command("queue")
+@click.option("--waiting", type=click.IntRange(1), default=timed_items.WAITING, show_default=True, help="Due tomorrow.")
+@click.option("--burst", type=click.IntRange(1), default=timed_items.BURST, show_default=True, help="Due at once.")
+@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether arq takes turns.")
+@rounds_option
+@dir_option
+@output_option
+def queue_command(rounds: int | None, output: str, **options: Any) -> None:
+    """Measure three workers of a queue with times, beside arq on one Redis, in about ten minutes."""
+    _show(timed_items.measure(rounds=rounds or timed_items.ROUNDS, **options), output)
 
 
 @main.command("page")

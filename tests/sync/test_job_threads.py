@@ -16,7 +16,7 @@ import os, signal, sys, threading, time, paxoskv
 
 kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
 jobs = paxoskv.sync.Scheduler(kv, stop_timeout_s=60)
-paxoskv.sync.scheduler.BLOCKED_S = 600  # A busy machine must not cause a warning.
+paxoskv.sync.work_threads.BLOCKED_S = 600  # A busy machine must not cause a warning.
 begun = threading.Event()
 act = begun.set
 
@@ -413,7 +413,7 @@ def test_a_signal_handler_that_exits_lets_a_waiting_greenlet_end(node, job):
 
 QUERY_IN_C = """
 import ctypes
-paxoskv.sync.scheduler.BLOCKED_S = {blocked_s}
+paxoskv.sync.work_threads.BLOCKED_S = {blocked_s}
 steps = []
 
 def act():

@@ -16,9 +16,9 @@ Where to start reading: `wait_queue` (waiting under a lease), `waiter_lookup` (i
 `election` with `election_retry`, `barrier` with `barrier_party`, `counter`, `cache` with `mirror`, `settings`,
 `registration` with `registration_keeper`, `partitioner` with `partitioner_member`, `rate_limiter` with `clock_periods`,
 `queue` with `free_items`, `queue_claims`, `queue_removal`, `queue_schedules`, `queue_records`, `queue_mover`,
-`queue_sweep` and `clock_check`, and `periodic_job` with `job_schedules`, `job_records`,
-`job_decisions` (what to do when), `job_attempt_runner` (outcomes), `work` (calling the user's function), `timetable`
-(keeping schedules) and `scheduler`.
+`queue_sweep`, `clock_check`, `queue_items`, `queue_worker` and `queue_run`, and `periodic_job` with `job_schedules`,
+`job_records`, `job_decisions` (what to do when), `job_attempt_runner` (outcomes), `work` (calling the user's function),
+`timetable` (keeping schedules), `stoppable` (how they and a queue's worker stop) and `scheduler`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ from paxoskv.client.recipes.election import Election
 from paxoskv.client.recipes.locks import Contender, Lock, RWLock, Semaphore
 from paxoskv.client.recipes.partitioner import Partitioner
 from paxoskv.client.recipes.periodic_job import PeriodicJob
-from paxoskv.client.recipes.queue import Claim, Item, Queue
+from paxoskv.client.recipes.queue import Claim, Queue
+from paxoskv.client.recipes.queue_items import Item
 from paxoskv.client.recipes.queue_schedules import Schedule
 from paxoskv.client.recipes.rate_limiter import Hit, RateLimiter
 from paxoskv.client.recipes.registration import Registration

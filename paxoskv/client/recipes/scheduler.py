@@ -12,7 +12,8 @@ from paxoskv.client import internals_for_recipes, process_hooks
 from paxoskv.client.arguments import to_key, to_limit_s
 from paxoskv.client.calls.base import Text, to_ttl_ms
 from paxoskv.client.recipes.periodic_job import PeriodicJob
-from paxoskv.client.recipes.timetable import STOP_S, Timed, Timetable, is_cancelled
+from paxoskv.client.recipes.stoppable import STOP_S, is_cancelled
+from paxoskv.client.recipes.timetable import Timed, Timetable
 from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.recipes.work import Call, Work, check_work, followed_by
 from paxoskv.client.store import Store

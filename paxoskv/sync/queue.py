@@ -1,0 +1,143 @@
+"""The blocking queue."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+
+from paxoskv import client as aio
+from paxoskv.client import process_hooks
+from paxoskv.client.calls.base import Text
+from paxoskv.client.native_threads import start_real_thread, work_starter
+from paxoskv.client.ops import Compare
+from paxoskv.client.recipes.queue_run import ItemWork, check_item_work
+from paxoskv.client.recipes.queue_worker import Worker
+from paxoskv.client.recipes.stoppable import STOP_S
+from paxoskv.client.recipes.work import Ending
+from paxoskv.errors import OutcomeUnknown
+from paxoskv.sync.daemon_thread_exit import staying_awake
+from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating, leaving, making
+from paxoskv.sync.job_threads import KEPT, Kept, deferred, on_main_thread_end, stop_at_exit
+from paxoskv.sync.store import Lost, Store, asyncio_store
+from paxoskv.sync.work_threads import call_in_thread
+
+
+class Queue(Part[aio.Queue]):
+    """The first-in, first-out queue of this `name`. Each item goes to one consumer.
+
+    ttl_s: after this long, the item of a consumer that has died returns. retry_delay_s: how long an item waits after
+    its block has raised an exception. max_attempts: after this many claims without success, an item is parked.
+    backoff: the delay doubles with each attempt, up to an hour.
+    """
+
+    def __init__(
+        self,
+        kv: Store,
+        name: Text,
+        *,
+        ttl_s: float = 10.0,
+        retry_delay_s: float = 0.0,
+        max_attempts: int | None = None,
+        backoff: bool = False,
+    ) -> None:
+        queue = aio.Queue(
+            asyncio_store(kv),
+            name,
+            ttl_s=ttl_s,
+            retry_delay_s=retry_delay_s,
+            max_attempts=max_attempts,
+            backoff=backoff,
+        )
+        super().__init__(queue, kv)
+
+    put = blocking(aio.Queue.put)
+    putting = blocking(aio.Queue.putting)
+    remove = blocking(aio.Queue.remove)
+    scheduled = iterating(aio.Queue.scheduled)
+    size = blocking(aio.Queue.size)
+    claim = making(aio.Queue.claim, lambda claim, queue: Claim(claim, queue))
+    parked = iterating(aio.Queue.parked)
+    requeue = blocking(aio.Queue.requeue)
+    discard = blocking(aio.Queue.discard)
+    _pop = acquiring(aio.Queue._pop, aio.Queue._put_back)
+
+    def get(self, timeout_s: float | None = None) -> bytes:
+        """Remove and return the oldest unclaimed value, waiting for one if necessary. See `paxoskv.Queue.get`."""
+        return self._pop(timeout_s).item.value
+
+    def run_forever(
+        self,
+        work: Callable[[aio.Item], object],
+        *,
+        limit: int = 1,
+        time_limit_s: float | None = None,
+        stop_timeout_s: float = STOP_S,
+        real_thread: bool = False,
+    ) -> None:
+        """Call `work` with each item, in up to `limit` threads, until SIGTERM, Ctrl-C, `stop` or the client's end.
+
+        See `paxoskv.Queue.run_forever`. An orderly exit of the process stops it too.
+        real_thread: under gevent and eventlet, each item gets a real thread instead of a greenlet.
+        """
+        check_item_work(work, is_blocking=True)
+        loop, queue = self._running(), self._aio
+        start = start_real_thread if real_thread else work_starter()
+
+        def attempt(item: aio.Item) -> object:
+            item._of_run("lost").lost = Lost(item.lost, self)
+            return work(item)
+
+        def call(item: aio.Item) -> Awaitable[Ending]:
+            return call_in_thread(queue._kv, queue._what, partial(attempt, item), start)
+
+        process_hooks.before_pools_close(on_main_thread_end)  # This imports modules, which the loop must not do.
+        kept = Kept(loop, stop_timeout_s, self._client_link(), real_thread)
+        started: list[Worker] = []  # An interrupt can come between the start and its answer.
+        try:
+            with suppress(KeyboardInterrupt):
+                loop.call(self._start(ItemWork(call, limit, time_limit_s, stop_timeout_s), kept, started))
+                with process_hooks.on_sigterm(partial(loop._loop.call_soon_threadsafe, started[0].begin_stop)):
+                    loop.call(started[0].stopping.wait())
+        finally:
+            for worker in started:
+                with suppress(RuntimeError, OutcomeUnknown):  # The loop has ended, after the client's own stop.
+                    loop.call(worker.end())
+        for worker in started:
+            worker.check()
+
+    def stop(self, timeout_s: float | None = None) -> bool:
+        """End `run_forever`, now and for later calls. Wait until its work has ended and is recorded, and say if it has.
+
+        timeout_s: by default `stop_timeout_s`. Work that still runs then is told to stop, and its item returns.
+        """
+        if deferred(staying_awake()(partial(self.stop, timeout_s))):  # The exit waits for a deferred call.
+            return False
+        self._aio._is_stopped = True
+        return not self._aio._workers or self._running().call(self._aio.stop(timeout_s))
+
+    async def _start(self, work: ItemWork, kept: Kept, started: list[Worker]) -> None:
+        started.append(worker := self._aio._start_worker(work))
+        stop_at_exit(worker, kept)
+        worker.task.add_done_callback(lambda _: KEPT.pop(worker))
+
+
+class Claim(Bound[aio.Claim]):
+    """A claimed item. It is removed if the block succeeds, and otherwise returned to the queue."""
+
+    __enter__ = acquiring(aio.Claim.__aenter__, lambda claim, _: claim._withdraw())
+    __exit__ = leaving(aio.Claim.__aexit__)
+    finish = gathering(aio.Claim.finish)
+    guard = Attribute[Compare](aio.Claim.guard, is_live=True)
+    """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
+    is_lost = Attribute[bool](aio.Claim.is_lost, is_live=True)
+    """Whether the claim may have been lost. This is accurate even right after a pause."""
+
+    @property
+    def lost(self) -> Lost:
+        """Set once the claim is lost, or may be, and when its block ends. Another consumer may then have the item."""
+        return Lost(self._aio.lost, self)
+
+    def _leave_closed(self, error: BaseException | None) -> None:
+        if error is None and not self._aio._is_finished:
+            raise self._aio._not_finished()

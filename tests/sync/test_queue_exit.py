@@ -1,0 +1,71 @@
+"""A process that ends in good order lets the running items of its workers end first."""
+
+import subprocess
+import sys
+
+import pytest
+
+from paxoskv import sync
+from tests.sync.greenlets import patching
+
+PROGRAM = """
+import asyncio, os, signal, sys, threading, time, paxoskv
+
+kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
+queue, other = (paxoskv.sync.Queue(kv, name, ttl_s=60) for name in ("name", "other"))
+paxoskv.sync.work_threads.BLOCKED_S = 600  # A busy machine must not cause a warning.
+begun = threading.Event()
+act = begun.set
+
+def work(item):
+    act()
+    while not all(worker.stopping.is_set() for worker in getattr(queue, "_aio", queue)._workers):
+        time.sleep(0.01)
+    item.then.append(paxoskv.ops.incr("done"))
+"""
+THREAD = "threading.Thread(target=queue.run_forever, args=[work], daemon=True).start(); begun.wait()"
+SIGTERM = "act = lambda: os.kill(os.getpid(), signal.SIGTERM)\n"
+TOGETHER = """
+async def main():
+    global queue
+    async with paxoskv.connect(sys.argv[1], timeout_s=60) as kv:
+        queue, other = (paxoskv.Queue(kv, name, ttl_s=60) for name in ("name", "other"))
+        await asyncio.gather(paxoskv.Scheduler(kv).run_forever(), other.run_forever(work), queue.run_forever(work))
+
+asyncio.run(main())
+"""
+BESIDE = """
+threading.Thread(target=other.run_forever, args=[work]).start()
+while not paxoskv.client.process_hooks._AWAITING_SIGTERM:
+    time.sleep(0.01)
+queue.run_forever(work)
+"""
+ENDS = {
+    "SIGTERM": SIGTERM + "queue.run_forever(work)",
+    "SIGTERM for two threads": SIGTERM + BESIDE,
+    "SIGTERM for three tasks": SIGTERM + TOGETHER,
+    "Ctrl-C": "act = lambda: os.kill(os.getpid(), signal.SIGINT); queue.run_forever(work)",
+    "a handler that stops": SIGTERM + "signal.signal(15, lambda *_: queue.stop()); queue.run_forever(work)",
+    "a handler that closes": SIGTERM + "signal.signal(15, lambda *_: kv.close()); queue.run_forever(work)",
+    "a handler that exits": SIGTERM + "signal.signal(15, lambda *_: sys.exit()); queue.run_forever(work)",
+    "work that stops": "act = queue.stop; queue.run_forever(work)",
+    "the exit": THREAD,
+    "the client's block": f"with kv: {THREAD}",
+    "a child that stops": f"{THREAD}\nif os.fork(): os.wait()\nelse: assert queue.stop(1); os._exit(0)",
+}
+
+
+@pytest.mark.parametrize(
+    ("end", "library"), [*((end, None) for end in ENDS), ("SIGTERM", "gevent"), ("SIGTERM", "eventlet")]
+)
+def test_the_running_item_is_finished_and_the_next_one_is_untouched(node, kv, end, library):
+    queue = sync.Queue(kv, "name")
+    queue.put("running")
+    queue.put("next")
+    program = (patching(library) if library else "") + PROGRAM + ENDS[end]
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100, check=False)
+    errors = "" if library == "eventlet" else done.stderr  # Its patching prints a traceback on some Pythons.
+    assert (done.returncode, errors, kv.get("done").value) == (0, "", b"1")
+    with queue.claim(0) as item:
+        assert (item.value, item.attempts) == (b"next", 1)
