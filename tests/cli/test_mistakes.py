@@ -104,7 +104,9 @@ def test_a_stopped_node_is_reported(
         if asks_nodes or name in {
             f"cluster {verb}" for verb in ("add", "kill", "pause", "resume", "remove", "replace")
         }:
-            feed(monkeypatch, b"get k\n" if name == "shell" else b"then\nget k\n")
+            feed(
+                monkeypatch, {"shell": b"get k\n", "import": b'{"key": "k", "value": "v"}'}.get(name, b"then\nget k\n")
+            )
             outcomes[name] = call(*nowhere, *words_of(name, command))
     assert {name: one for name, one in outcomes.items() if not is_plain(one)} == {}
     assert {name for name, one in outcomes.items() if one.code == failures.DONE} == {"sysdump", "top"}

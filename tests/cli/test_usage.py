@@ -39,7 +39,7 @@ WRONG = [
     ["range"],
     ["range", "p", "--limit", "0"],
     ["cas", "k", "v"],
-    ["cas", "k", "v", "--revision", "0"],
+    ["cas", "k", "v", "--revision", "-1"],
     ["cas", "k", "-", "--expect", "-"],
     ["put", "k", "v", "--lease", "0"],
     ["put", "k", "v", "--if-absent", "--if-present"],
@@ -217,9 +217,10 @@ def test_an_option_that_other_stores_have_gets_the_name_that_it_has_here(call: C
 
 def test_hints_exist_only_for_unknown_options() -> None:
     """It would never be shown."""
-    found = dict(leaves(root, "paxoskv"))
     for verb, known in typo_suggestions.OPTIONS.items():
-        options = {opt for one in found[f"paxoskv {verb}"].params for opt in one.opts} if verb else set()
+        named = [(path, command) for path, command in leaves(root, "paxoskv") if path.endswith(f" {verb}")]
+        nearest = min(named, key=lambda pair: len(pair[0]))[1].params if verb else []
+        options = {opt for one in nearest for opt in one.opts}
         assert not options & known.keys(), verb
 
 

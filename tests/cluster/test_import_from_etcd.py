@@ -144,7 +144,7 @@ async def test_an_empty_etcd_fails_and_deletes_nothing_unless_it_is_allowed(star
 
 async def test_a_copy_and_what_running_it_again_does(start_etcd, target, kv):
     etcd = await start_etcd()
-    assert (await copy(etcd.addresses, target))["keys"] == 0
+    assert (await copy(etcd.addresses, target, "--allow-empty"))["keys"] == 0
     leases = [0, await etcd.grant(), await etcd.grant(lease=-5)]
     await etcd.grant(lease=77)
     await asyncio.gather(*(etcd.put(Random(n).randbytes(4), b"v" * n, lease=leases[n % 3]) for n in range(300)))
@@ -434,7 +434,7 @@ async def test_the_last_changes_of_a_prefix_are_awaited_however_late_they_arrive
 async def test_raising_the_revision_ends_the_watches_of_other_keys(start_etcd, target, kv):
     etcd = await start_etcd()
     async with kv.watch("ours") as watch:
-        await copy(etcd.addresses, target, "--etcd-prefix", "/shop/")
+        await copy(etcd.addresses, target, "--etcd-prefix", "/shop/", "--allow-empty")
         await kv.put("ours", "")
         with pytest.raises(paxoskv.Compacted):
             await anext(aiter(watch))

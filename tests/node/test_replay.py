@@ -20,7 +20,7 @@ async def test_deleted_values_give_way_to_the_keys_that_follow_them(tmp_path, po
     config = replace(config_in(tmp_path, ports), quota_bytes=8_000_000)
     async with running(config), paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         for prefix in ("old/", "new/"):
-            await kv.delete_range("")
+            await kv.delete_range("", everything=True)
             for at in range(13):
                 await kv.put(f"{prefix}{at}", bytes(500_000))
     journal = await Journal.open(config.directory, config.cluster_id, config.node, config.ballast_bytes)

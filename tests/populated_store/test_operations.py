@@ -317,13 +317,10 @@ async def test_recover_and_restore(lived, config, fresh, tmp_path):
     await check_restored(lived, tmp_path / "backup", fresh)
 
 
-@pytest.mark.parametrize("words", ["backup -", "inspect -", "inspect DIR", "recover DIR -"])
+@pytest.mark.parametrize("words", ["inspect -", "inspect DIR", "recover DIR -"])
 def test_a_command_without_a_temporary_directory_names_the_variable(config, tmp_path, capfd, words):
     arguments = [str(config.directory) if word == "DIR" else word for word in words.split()]
-    with (
-        patch("tempfile.tempdir", str(tmp_path / "absent")),
-        patch.dict(os.environ, PAXOSKV_ENDPOINTS=config.listen_client),
-    ):
+    with patch("tempfile.tempdir", str(tmp_path / "absent")):
         assert run(arguments) == 2
     assert "Set TMPDIR to a writable directory" in " ".join(capfd.readouterr().err.split())
 

@@ -54,7 +54,7 @@ def _open(path: Path, held: ExitStack) -> tuple[Path, BinaryIO, Connect]:
     """Return the arguments of `read_backup`. Raises: Failure, OSError."""
     if path == STANDARD_STREAM:
         copy = held.enter_context(copy_of_input())
-        return Path("standard input"), copy.stream, partial(nullcontext, copy.connection)
+        return Path("standard input"), copy.stream, lambda: nullcontext(copy.connection)
     if path.is_fifo():
         raise UsageFailure(f"{path} is a pipe. Send the backup to standard input, and give - as its name")
     return path, held.enter_context(path.open("rb")), partial(connect_to, path)

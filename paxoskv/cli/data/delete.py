@@ -130,10 +130,12 @@ async def _refuse_held_locks(kv: Client, where: Mapping[str, Any], limit: int | 
     with suppress(PermissionDenied):  # A role may allow deleting keys without reading them.
         async for entry in kv.scan(**where, limit=limit, keys_only=True):
             if entry.lease and (name := _lock_name(entry)):
-                message = (
-                    "the lock {} is held, so nothing was deleted: see `{}`. Wait for its release, or pass --with-locks"
+                message = advice(
+                    "the lock {} is held, so nothing was deleted: see `{}`. Wait for its release, or pass --with-locks",
+                    shown(name),
+                    command_line("paxoskv locks", name),
                 )
-                raise Failure(NOT_MET, "lock_held", advice(message, shown(name), command_line("paxoskv locks", name)))
+                raise Failure(NOT_MET, "lock_held", message)
 
 
 def _lock_name(entry: Entry) -> bytes | None:

@@ -122,7 +122,7 @@ class Mirror:
 
     async def refresh(self) -> None:
         """Wait until it includes every write that completed before this call. Raises: Unavailable."""
-        note_read(self._kv._state)  # The caller is about to take the copy for the present.
+        note_read(internals_for_recipes.identity(self._kv))  # The caller is about to take the copy for the present.
         await self.reach((await self._kv.sync()).revision)
         while self.first_revision is None:  # a new cluster is at revision 0
             await self.move_on()

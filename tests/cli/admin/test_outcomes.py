@@ -5,7 +5,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 import paxoskv
-from paxoskv.cli.migration import importing
 from paxoskv.cli.migration.from_etcd.mirror import Mirror
 from paxoskv.client.admin import upgrade
 from paxoskv.errors import Overloaded, Unavailable
@@ -94,7 +93,7 @@ async def test_an_import_that_fails_after_its_first_keys_is_incomplete(shell, tm
     def all_but_the_second(connection, request):
         (disk_full if "second" in repr(request) else serve)(connection, request)
 
-    monkeypatch.setattr(importing, "BATCH_KEYS", 1)
+    monkeypatch.setattr("paxoskv.cli.migration.import_batches.BATCH_KEYS", 1)
     (tmp_path / "f").write_text('{"key": "first", "value": "v"}\n{"key": "second", "value": "v"}\n')
     shell.nodes[0].always["txn"] = all_but_the_second
     _, error = await failure(shell, f"import {tmp_path}/f")

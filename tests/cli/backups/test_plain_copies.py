@@ -248,3 +248,11 @@ async def test_backups_pass_through_pipes_with_apples_sqlite(shell: Shell, call:
     for given, code in ((b"", 2), (b"no backup", 2), (piped.out[:-1], 5)):
         feed(monkeypatch, given)
         assert call("inspect", "-").code == code
+
+
+async def test_a_backup_for_a_pipe_without_a_temporary_directory_names_the_variable(shell: Shell, monkeypatch) -> None:
+    give(shell.nodes[0])
+    with monkeypatch.context() as patch:
+        patch.setattr("tempfile.tempdir", "absent")
+        outcome = await shell("backup", "-")
+    assert (outcome.code, outcome.out, "Set TMPDIR to a writable directory" in outcome.err) == (2, b"", True)

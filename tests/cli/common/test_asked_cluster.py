@@ -91,7 +91,9 @@ def test_a_nodes_advice_changes_but_a_name_and_a_key_that_look_like_it_do_not(
 ) -> None:
     where = "--endpoints", endpoints
     monkeypatch.setenv("PAXOSKV_PASSWORD", "a password")
-    for words in (("add", LOOKALIKE), ("add", "boss"), ("grant", "boss", "admin"), ("enforce", "on", "--user", "boss")):
+    monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "a password")
+    named_with_colon = ("add", LOOKALIKE, "--no-password"), ("password", LOOKALIKE)
+    for words in (*named_with_colon, ("add", "boss"), ("grant", "boss", "admin"), ("enforce", "on", "--user", "boss")):
         assert call(*where, "user", *words).code == 0
     monkeypatch.setenv("PAXOSKV_USER", LOOKALIKE)
     denied = f"paxoskv: no role of the user {LOOKALIKE} may read the key {LOOKALIKE!r}"
