@@ -81,6 +81,28 @@ async def test_unlock_asks_and_frees_only_the_holder(kv, say):
     assert second.is_held
 
 
+async def test_unlock_frees_a_claim_only_by_its_token_and_leaves_its_lease_alone(kv, say):
+    queue = paxoskv.Queue(kv, "mail", ttl_s=TTL_S)
+    await kv.txn(then=[await queue.putting("hangs", "works")])
+    hanging, working = queue.claim(), queue.claim()
+    for claim in hanging, working:
+        await claim.__aenter__()
+    first, _ = json.loads((await say("locks", "-o", "json"))[1])["locks"][0]["holders"]
+    await kv.put("of the same lease", "", lease=(await kv.get(first["key"])).entry.lease)
+    code, text = await say("unlock", "mail", "--yes", "-o", "json")
+    assert (code, json.loads(text)["code"]) == (1, "token_needed")
+    async with Lock(kv, "mail", ttl_s=TTL_S) as lock:
+        assert (await say("unlock", "mail", "--token", str(first["token"]), "--yes"))[0] == 0
+        await asyncio.wait_for(hanging.lost.wait(), PATIENCE_S)
+        assert lock.is_held
+    assert (await kv.get("of the same lease")).entry
+    async with queue.claim() as item:
+        assert (item.value, item.attempts) == (b"hangs", 2)
+    await working.__aexit__(None, None, None)
+    with pytest.raises(paxoskv.LeaseLost):
+        await hanging.__aexit__(None, None, None)
+
+
 async def test_unlock_says_how_many_holders_it_has_freed_before_a_failure(kv, say, monkeypatch):
     for _ in range(2):
         await RWLock(kv, "name", ttl_s=TTL_S).read().acquire()

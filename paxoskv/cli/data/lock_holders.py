@@ -18,6 +18,8 @@ from paxoskv.client import Client, ops
 from paxoskv.client.recipes.lock_listing import lines_below, lines_of
 from paxoskv.client.transport.request import cause_of
 from paxoskv.errors import PaxoskvError
+from paxoskv.internal.advice import advice
+from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.job_runs import JobRun
 from paxoskv.kv.lock_holders import VALUE_BYTES, HolderOrWaiter, WaitQueueInfo
 from paxoskv.kv.wait_queues import KINDS
@@ -65,10 +67,23 @@ def unlock_command(client: ClientOptions, name: str, token: int | None, yes: boo
 
     The next waiter starts at once. The old holder is told at the same time, but may need a while to stop. Stopping its
     process is safer. Only the holders that were shown are freed, and the exit code is 1 if none is.
+
+    The claim of a queue's item, and the member of a barrier or a partitioner, is freed only with the --token that
+    `paxoskv locks` shows. Such an item is ready again, and its attempt counts.
     """
     whole = os.fsencode(name)
-    lines = [line for line in perform(client, lambda kv: lines_of(kv, whole)) if line.kind.encode() in KINDS]
-    chosen = [(line, party) for line, party in _parties(lines) if party.is_holder and token in (None, party.token)]
+    lines = perform(client, lambda kv: lines_of(kv, whole))
+    held = [(line, party) for line, party in _parties(lines) if party.is_holder]
+    # A queue may have the name of a lock, and most of its claims are those of healthy workers.
+    chosen = [(line, party) for line, party in held if (party.token == token if token else line.kind.encode() in KINDS)]
+    if held and not token and not chosen:
+        message = advice(
+            "the holders of the {} {} are freed only by their tokens, which `{}` shows: add --token TOKEN",
+            held[0][0].kind,
+            shown(whole),
+            command_line("paxoskv locks", whole),
+        )
+        raise Failure(NOT_MET, "token_needed", message)
     if not chosen:
         raise Failure(NOT_MET, "not_held", f"nobody holds {shown(whole)}" + (f" with token {token}" if token else ""))
     if not yes:
