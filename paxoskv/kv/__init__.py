@@ -26,5 +26,5 @@ Clients use these modules too:
 - Locks: `wait_queues` (their keys, and whose turn it is), `lock_classes` (which ones refuse each other) and
   `lock_holders` (their description).
 - Jobs: `jobs`, `job_runs`, `job_reports` and `backup_job`.
-- Queues: `queue_keys`.
+- Queues: `queue_keys` and `queue_reports`.
 """

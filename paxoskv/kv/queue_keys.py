@@ -20,6 +20,7 @@ from __future__ import annotations
 from typing import Final
 
 DIRECTORY: Final = b"/.queue/"
+MARK: Final = DIRECTORY + b"last"
 
 _TIME_DIGITS = 15
 """Enough for the milliseconds of the year 9999, which is the last that a `datetime` has."""
@@ -83,6 +84,11 @@ class QueueLayout:
         """Return the time and the program's key in a waiting key. One that no queue has written gives 0 and b""."""
         time_ms, _, key = waiting.removeprefix(self.all_waiting).partition(b"/")
         return (int(time_ms), key) if len(time_ms) == _TIME_DIGITS and time_ms.isdigit() else (0, b"")
+
+
+def is_mark(key: bytes) -> bool:
+    """Whether a key is the `last` of a queue, and not a record or a waiting key whose own name ends like that."""
+    return key.endswith(MARK) and 0 < key.find(DIRECTORY) == len(key) - len(MARK)
 
 
 def digits(number: int) -> bytes:

@@ -56,7 +56,7 @@ def count(machine: Machine) -> Steps[dict[State, int]]:
 
 def _all_names(machine: Machine, prefix: bytes, start: bytes) -> Iterator[bytes]:
     at = max(prefix, start)
-    while (key := next(machine.store.job_keys.irange(at), None)) and key.startswith(prefix):
+    while (key := next(machine.store.recipes.job_keys.irange(at), None)) and key.startswith(prefix):
         name = key[: key.index(FOLDER, 1)]
         at = prefix_end(name + FOLDER)
         yield name

@@ -15,10 +15,11 @@ from typing import Any, NamedTuple
 
 from paxoskv.internal.histogram import Histogram
 from paxoskv.kv.jobs import State
+from paxoskv.kv.queue_reports import Trouble
 from paxoskv.net import protocol
 from paxoskv.net.certificate_lifetimes import Lifetime
 from paxoskv.net.peer_link import PeerLink
-from paxoskv.node import job_lookup
+from paxoskv.node import job_lookup, queue_lookup
 from paxoskv.node.client_services import Service
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
@@ -39,8 +40,8 @@ _USUAL_ANSWERS = (
 )
 """The kinds and statuses that are reported from the start. All pairs would be over 300 series for each node."""
 
-COUNTED_JOBS_PER_S = 1000
-"""A count of jobs is kept for a second for each this many, so that frequent scrapes cannot keep the node busy."""
+COUNTED_PER_S = 1000
+"""A count of jobs or queues is kept for a second for each this many, so that scrapes cannot keep the node busy."""
 
 
 @dataclass
@@ -57,19 +58,30 @@ class Metrics:
     status: Mapping[str, Any] = field(default_factory=dict)  # this and the footprint: as of the last measurement
     footprint: Footprint = field(default_factory=Footprint)
     job_counts: Mapping[State, int] = field(default_factory=dict)
+    queue_counts: Mapping[Trouble, int] = field(default_factory=dict)
     recount_s: float = 0.0
+    recount_queues_s: float = 0.0
 
     async def count_jobs(self) -> Mapping[State, int]:
         """Return how many jobs are in each state."""
         if time.monotonic() >= self.recount_s:
             self.job_counts = await self.service.scheduler.scans.run(job_lookup.count(self.service.engine.machine))
-            self.recount_s = time.monotonic() + sum(self.job_counts.values()) // COUNTED_JOBS_PER_S
+            self.recount_s = time.monotonic() + sum(self.job_counts.values()) // COUNTED_PER_S
         return self.job_counts
+
+    async def count_queues(self) -> Mapping[Trouble, int]:
+        """Return how many queues have each kind of trouble."""
+        if time.monotonic() >= self.recount_queues_s:
+            machine, times = self.service.engine.machine, self.service.timekeeper.times
+            self.queue_counts = await self.service.scheduler.scans.run(queue_lookup.count(machine, times))
+            self.recount_queues_s = time.monotonic() + len(machine.store.recipes.queue_marks) // COUNTED_PER_S
+        return self.queue_counts
 
     async def measure(self) -> dict[Metric, Any]:
         """Return a copy of all values as they are now."""
         self.footprint = await asyncio.to_thread(footprint, self.config.directory)
         await self.count_jobs()
+        await self.count_queues()
         self.status = self.service.status.report()
         return {metric: _fixed(metric.read(self)) for metric in METRICS}
 
@@ -329,6 +341,13 @@ METRICS = (
         GAUGE,
         "Periodic jobs.",
         lambda source: {(state,): count for state, count in source.job_counts.items()},
+        ("state",),
+    ),
+    Metric(
+        "queues_with_items",
+        GAUGE,
+        "Queues that have parked items, or waiting items that have been due for a minute.",
+        lambda source: {(trouble,): count for trouble, count in source.queue_counts.items()},
         ("state",),
     ),
     Metric("loop_stalls_total", COUNTER, "Event loop stalls.", _of_status("loop_stalls")),

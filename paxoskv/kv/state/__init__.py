@@ -1,6 +1,7 @@
 """The parts of the replicated state, which `machine_state` holds together.
 
-- Keys: `store`, with `range_queries`, `bulk_event_columns` and the `wait_queue_index` of locks.
+- Keys: `store`, with `range_queries`, `bulk_event_columns`, the `wait_queue_index` of locks, and the `recipe_index` of
+  jobs and queues.
 - Clients: `leases`, and `sessions` with the `reply_cache` that answers retries.
 - `initial_state` describes the state before the first command.
 """

@@ -1,0 +1,50 @@
+"""The keys by which a node finds jobs and queues, however many other keys the store has."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from sortedcontainers import SortedList
+
+from paxoskv.kv.job_runs import FOLDER
+from paxoskv.kv.queue_keys import is_mark
+
+DOT: Final = ord(".")
+"""Every key of the index has it. A search for one byte rules out most others, several times sooner than `add` does."""
+
+
+class RecipeIndex:
+    """job_keys: the sorted keys in the folders of jobs. queue_marks: the sorted keys `NAME/.queue/last`."""
+
+    __slots__ = ("job_keys", "queue_marks")
+
+    def __init__(self) -> None:
+        self.job_keys: SortedList = SortedList()
+        self.queue_marks: SortedList = SortedList()
+
+    def add(self, key: bytes) -> None:
+        """Take note of a new key of the store."""
+        if key.find(FOLDER, 1) > 0:
+            self.job_keys.add(key)
+        if is_mark(key):
+            self.queue_marks.add(key)
+
+    def remove(self, key: bytes) -> None:
+        """Forget a key that has left the store."""
+        if key.find(FOLDER, 1) > 0:
+            self.job_keys.remove(key)
+        if is_mark(key):
+            self.queue_marks.remove(key)
+
+    def add_all(self, keys: Iterable[bytes]) -> None:
+        """Take note of many new keys."""
+        for key in keys:
+            if DOT in key:
+                self.add(key)
+
+    def remove_all(self, keys: Iterable[bytes]) -> None:
+        """Forget many keys."""
+        for key in keys if self.job_keys or self.queue_marks else ():
+            if DOT in key:
+                self.remove(key)
