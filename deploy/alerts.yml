@@ -150,6 +150,13 @@ groups:
         annotations:
           summary: 'a job has failed, hangs or is overdue'
           description: '`paxoskv jobs` names it. Check its workers, or run `paxoskv jobs forget NAME` if it is no longer needed.'
+      - alert: PaxoskvQueueInTrouble
+        expr: 'max by (job, state) (paxoskv_queues_with_items and on (job, instance) paxoskv_server_is_leader == 1) > 0'
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: 'a queue has parked items, or due items that no worker takes'
+          description: '`paxoskv doctor` names it. If items are overdue, start, upgrade or add workers. `paxoskv queues list NAME --parked` shows why items are parked. Requeue or discard them.'
       - alert: PaxoskvRequestsFail
         expr: 'sum by (job, outcome) (rate(paxoskv_server_client_requests_total{outcome!~"ok|compacted|future_revision"}[5m])) > 1'
         for: 5m

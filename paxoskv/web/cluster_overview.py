@@ -12,6 +12,7 @@ from paxoskv.client.admin.cluster_status import ASK_TIMEOUT_S_MAX, Survey, answe
 from paxoskv.client.transport.probe import Destination
 from paxoskv.kv.job_reports import BAD_STATES
 from paxoskv.kv.jobs import State
+from paxoskv.kv.queue_reports import Trouble
 from paxoskv.node.api import NodeApi
 from paxoskv.web.logins import Logins
 
@@ -77,21 +78,25 @@ class Members:
 # Builds the page's summary of the cluster
 
 
-def overview(survey: Survey, node: int, jobs: Mapping[State, int] | None = None) -> dict[str, Any]:
+def overview(
+    survey: Survey, node: int, jobs: Mapping[State, int] | None = None, queues: Mapping[Trouble, int] | None = None
+) -> dict[str, Any]:
     """Return the overview that the page of `node` shows. jobs: how many jobs are in each state.
 
+    queues: how many queues have each kind of trouble.
     failure_tolerance: the number of arbitrary voters that can fail now without stopping the cluster, or None if it is
     unknown. failure_tolerance_max: the same if all voters were healthy and connected.
     """
-    found, of_jobs = diagnosis.problems(survey), _job_problems(jobs or {})
+    found, of_jobs, of_queues = diagnosis.problems(survey), _job_problems(jobs or {}), _queue_problems(queues or {})
     return {
         "node": node,
-        "verdict": diagnosis.verdict(survey, found, bool(of_jobs)),
+        "verdict": diagnosis.verdict(survey, found, bool(of_jobs), bool(of_queues)),
         "summary": _summary(survey),
         "failure_tolerance": survey.failure_tolerance,
         "failure_tolerance_max": survey.failure_tolerance_max,
         "problems": [problem._asdict() for problem in found],
         "job_problems": [problem._asdict() for problem in of_jobs],
+        "queue_problems": [problem._asdict() for problem in of_queues],
         "members": [_member(row, survey, found) for row in survey.rows],
         "reasons": next((row.get("reasons", []) for row in survey.rows if row["node"] == node), []),
     }
@@ -105,6 +110,16 @@ def _job_problems(jobs: Mapping[State, int]) -> list[diagnosis.Problem]:
             one, several = ("has", "have") if state == "failed" else ("is", "are")
             what = f"1 job {one} {state}" if count == 1 else f"{count:,} jobs {several} {state}"
             found.append(diagnosis.Problem(diagnosis.WARNING, what, ""))
+    return found
+
+
+def _queue_problems(queues: Mapping[Trouble, int]) -> list[diagnosis.Problem]:
+    """Return a problem for each kind of trouble of queues, again without names."""
+    found = []
+    for trouble, count in queues.items():
+        if count:
+            subject = "1 queue has" if count == 1 else f"{count:,} queues have"
+            found.append(diagnosis.Problem(diagnosis.WARNING, f"{subject} {trouble} items", ""))
     return found
 
 

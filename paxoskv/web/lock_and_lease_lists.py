@@ -1,8 +1,10 @@
-"""Lists leases, jobs, and the holders of locks, elections and semaphores, for the web page."""
+"""Lists leases, jobs, queues, and the holders of locks, elections and semaphores, for the web page."""
 
 from __future__ import annotations
 
 from typing import Any
+
+from msgspec.structs import asdict
 
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.command_schema import Origin
@@ -10,7 +12,7 @@ from paxoskv.kv.job_runs import LAST, JobRun
 from paxoskv.kv.lock_holders import VALUE_BYTES, HolderOrWaiter
 from paxoskv.kv.permissions import Permissions
 from paxoskv.kv.state.leases import LeaseView
-from paxoskv.node import job_lookup as stored_jobs
+from paxoskv.node import job_lookup as stored_jobs, queue_lookup
 from paxoskv.node.lock_holder_lookup import HolderLookup
 from paxoskv.web.entry_encoding import identity, name, readable, to_id, unrounded
 from paxoskv.web.key_edits import may_change
@@ -104,6 +106,20 @@ def jobs(prefix: bytes, after: bytes, text: str) -> Work:
                 described.append({"name": name(job), **identity(job), **fields, "may_change": may})
             yield
         return {"jobs": described, "next": following and to_id(following), "mark": None}
+
+    return work
+
+
+def queues(prefix: bytes, after: bytes, text: str) -> Work:
+    """Return the work that lists queues in the same way."""
+
+    def work(state: State) -> Steps[dict[str, Any]]:
+        reports, following = yield from queue_lookup.page(state.view, prefix, after, text.encode().lower())
+        described = []
+        for report in reports:
+            described.append({**asdict(report), "name": name(report.name), **identity(report.name)})
+            yield
+        return {"queues": described, "next": following and to_id(following), "mark": None}
 
     return work
 

@@ -61,6 +61,9 @@ READS: Mapping[str, Callable[[Query], ReadRequest]] = {
     "jobs": lambda query: _below(
         query, lambda prefix: lock_and_lease_lists.jobs(prefix, key_in(query, "after"), _text(query))
     ),
+    "queues": lambda query: _below(
+        query, lambda prefix: lock_and_lease_lists.queues(prefix, key_in(query, "after"), _text(query))
+    ),
     "locks": lambda query: _below(
         query, lambda prefix: lock_and_lease_lists.locks(prefix, key_in(query, "after"), _text(query))
     ),

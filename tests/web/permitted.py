@@ -111,6 +111,7 @@ OWN = {
     protocol.HOLDERS: each(FOLDERS, READ, lambda prefix: (prefix, b"", 0)),
     protocol.JOBS: each(FOLDERS, READ, lambda prefix: (prefix, b"")),
     protocol.RIVALS: each(PREFIXES, BOTH, lambda prefix: (prefix + b"n/.lock/", prefix + b"n/.lock/1")),
+    protocol.QUEUES: each(FOLDERS, READ, lambda prefix: (prefix, b"")),
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
     protocol.LEASE: once(ADMIN, (FRESH, 1 << 41)),  # not the user's own
     protocol.FOLLOW_KEYS: once(ANYBODY, ((7).to_bytes(8, "little"),) * 2),
@@ -178,7 +179,7 @@ ETCD = {
 HTTP = {
     **{
         f"GET /page/{name}": each(FOLDERS, READ, lambda prefix: {"prefix": to_id(prefix)})
-        for name in ("recent", "locks", "jobs", "sizes")
+        for name in ("recent", "locks", "jobs", "queues", "sizes")
     },
     "GET /page/keys": [
         *each(FOLDERS, READ, lambda prefix: {"prefix": to_id(prefix), "flat": 1}),

@@ -251,6 +251,24 @@ async def test_a_key_that_expires_says_when_and_then_that_it_has(stage: Stage) -
         await tab.sees("expired", ".history")
 
 
+async def test_a_parked_item_leads_from_the_overview_to_the_table_of_queues(stage: Stage) -> None:
+    queue = paxoskv.Queue(stage.kv, "table/<b>", max_attempts=1)
+    await queue.put("fails")
+    with pytest.raises(ValueError, match="full"):
+        async with queue.claim():
+            int("full")
+    await stage.kv.txn(then=[await queue.putting("a", "b")])
+    cells = "[...document.querySelectorAll('.queues tbody tr > *')].slice(0, 6).map((one) => one.innerText).join()"
+    async with stage.tab() as tab:
+        await tab.sees("1 queue has parked items", "#queue-problems")
+        await tab.click(".problems a", "Show the queues")
+        await tab.until(f"{cells} === 'table/<b>,0,2,0,0,1'")
+        await queue.get()
+        await tab.until(f"{cells} === 'table/<b>,0,1,0,0,1'")
+        await stage.kv.delete_range("table/")
+        await tab.sees("No queue was found")
+
+
 async def test_the_last_run_of_a_job_is_shown_as_text(stage: Stage) -> None:
     async def fail() -> None:
         raise OSError("<b>full</b>")

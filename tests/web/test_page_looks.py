@@ -54,8 +54,11 @@ async def test_every_view_can_be_read_and_fits_a_phone(stage: Stage) -> None:
         f"{entry}&version={revision}": "What it changed",
         "#keys?key=new": "A new key",
         "#locks": "ana@build-7",
+        "#queues?text=looks": "Oldest ready",
         "#leases": "in all",
     }
+    queue = "looks/" + "q" * 90 + "/.queue/"
+    await stage.kv.put_many({queue + rest: "1" for rest in ("last", "parked/1/1")})
     lock = paxoskv.Lock(stage.kv, "looks/" + "l" * 90, value="ana@build-7")
     async with stage.tab("", "ana", PHONE) as tab, lock:
         for place, text in views.items():
@@ -65,6 +68,7 @@ async def test_every_view_can_be_read_and_fits_a_phone(stage: Stage) -> None:
             for scheme in ("dark", "light"):
                 await tab.paint(scheme)
                 assert await tab.run(LOW_CONTRAST) == [], (scheme, place)
+    await stage.kv.delete_range(queue)
 
 
 async def test_all_of_it_works_by_keyboard(stage: Stage) -> None:

@@ -19,7 +19,7 @@ pytestmark = [
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
 ]
 
-VIEWS = ("Keys", "Locks", "Jobs", "Leases", "Overview")
+VIEWS = ("Keys", "Locks", "Jobs", "Queues", "Leases", "Overview")
 
 
 async def test_the_header_and_the_title_name_the_view_the_host_and_the_cluster(stage: Stage) -> None:
@@ -56,7 +56,7 @@ async def turn_two_pages(tab: Tab, row: str, link: str) -> None:
     """Go on by mouse, and then by keyboard to the last page, whose answer is late."""
     name = f"document.querySelector('{row}').textContent"
     first = await tab.until(name)
-    await tab.run("[...document.querySelectorAll('.paged li')].at(-1).scrollIntoView()")
+    await tab.run("[...document.querySelectorAll('.paged :is(li, tr)')].at(-1).scrollIntoView()")
     await tab.click(link)
     second = await tab.until(f"{name} !== {json.dumps(first)} && {name}")
     await tab.has_in_sight(row)
@@ -76,6 +76,7 @@ async def test_continue_shows_the_top_of_the_next_page_of_every_list_and_keeps_t
         await kv.put_all({f"keys/{number:03}": "" for number in range(210)})
         await asyncio.gather(*(kv.put("versions", str(number)) for number in range(110)))
         await asyncio.gather(*(paxoskv.PeriodicJob(kv, f"job{number}", 3600).run(list) for number in range(110)))
+        await asyncio.gather(*(paxoskv.Queue(kv, f"queue{number}").put("") for number in range(110)))
         locks = (paxoskv.Semaphore(kv, f"lock{number // 2}", 2, ttl_s=600) for number in range(210))
         await asyncio.gather(*map(held.enter_async_context, locks))
         for size in (WIDE, PHONE):
@@ -84,11 +85,12 @@ async def test_continue_shows_the_top_of_the_next_page_of_every_list_and_keeps_t
                 ("#locks", "Locks", ".holders b", "#next"),
                 (place_of("versions"), "Keys", ".history bdi", "#older"),
                 ("#jobs", "Jobs", ".holders b", "#next"),
+                ("#queues", "Queues", ".queues tbody th", "#next"),
                 ("#leases", "Leases", ".holders b", "#next"),
             ):
                 await tab.go(stage.address(place), size)
                 await tab.sees(title, "#views [aria-current]")
-                await tab.until("document.querySelector('#page-after li')")  # the list beside a history sets the height
+                await tab.until("document.querySelector('#page-after :is(li, tr)')")  # It sets a history's height.
                 await turn_two_pages(tab, row, link)
 
 

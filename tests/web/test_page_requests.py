@@ -173,7 +173,8 @@ async def test_the_page_learns_whether_there_are_users_and_whether_permissions_c
         served.site.view.members.survey = AsyncMock(
             return_value=Survey((answering(1, keys=0, revision=1, leader_for_s=1),))
         )
-        served.node.api.metrics = Mock(recent=Mock(charts=list), count_jobs=AsyncMock(return_value=Counter()))
+        count = AsyncMock(return_value=Counter())
+        served.node.api.metrics = Mock(recent=Mock(charts=list), count_jobs=count, count_queues=count)
         for change, expected in (
             (served.node.govern, (False, False)),
             (partial(served.node.govern, (rights.SET_USER, "root", b"", b"s")), (True, False)),

@@ -23,7 +23,7 @@ CLIENT_VERBS = frozenset(
         *("append", "backup", "bench", "cas", "compact", "delete", "doctor", "elect", "export", "get", "history"),
         *("import", "incr", "jobs", "lease", "limit", "lock", "locks", "login", "ls", "member", "put", "range"),
         *("rerun", "role", "shell", "status", "sysdump", "top", "touch", "transfer", "ttl", "txn", "unlock"),
-        *("upgrade", "user", "watch", "clients"),
+        *("upgrade", "user", "watch", "clients", "queues"),
     }
 )
 """The commands that take the client options."""

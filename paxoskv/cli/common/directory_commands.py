@@ -15,7 +15,7 @@ CERTS_DIRECTORY = "certs"
 
 _Directory = str | os.PathLike[str]
 _DIAGNOSTIC = re.compile(r"paxoskv (doctor|top|sysdump FILE)")
-_OF_CLIENT = re.compile(r"paxoskv (delete|jobs|limit|ls|member|status|upgrade)\b")
+_OF_CLIENT = re.compile(r"paxoskv (delete|jobs|limit|ls|member|queues|status|upgrade)\b")
 
 
 def cluster_line(directory: _Directory, verb: str, *operands: Word, **options: Word) -> str:

@@ -21,7 +21,8 @@ export function showOverview() {
     verdict(silentS() ? "This node does not answer" : data.verdict),
     h("p", { class: "quiet" }, silentS() ? "This is its last known state." : prose(`${data.summary} ${survives(data)}`)),
     !silentS() && h("ul", { class: "problems" }, data.problems.map(problem)),
-    !silentS() && data.job_problems?.length > 0 && jobProblems(data.job_problems),
+    !silentS() && data.job_problems?.length > 0 && problemsOf("job", "Jobs", data.job_problems),
+    !silentS() && data.queue_problems?.length > 0 && problemsOf("queue", "Queues", data.queue_problems),
     h("h2", {}, "Members"),
     h(
       "ol",
@@ -56,10 +57,10 @@ function problem({ severity, what, remedy }) {
 }
 
 // These have their own heading, because the verdict counts only the problems of the cluster.
-function jobProblems(problems) {
-  const link = h("a", { href: address({ view: "jobs" }) }, "Show the jobs");
+function problemsOf(kind, title, problems) {
+  const link = h("a", { href: address({ view: `${kind}s` }) }, `Show the ${kind}s`);
   const rows = problems.map(({ severity, what }) => h("li", { class: severity }, h("strong", {}, what), link));
-  return h("div", { id: "job-problems", key: "jobs" }, h("h2", {}, "Jobs"), h("ul", { class: "problems" }, rows));
+  return h("div", { id: `${kind}-problems`, key: kind }, h("h2", {}, title), h("ul", { class: "problems" }, rows));
 }
 
 function memberRow(member, found) {

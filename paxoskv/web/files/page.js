@@ -16,6 +16,7 @@ import { changed, drawWith, model } from "./model.js";
 import { showOverview } from "./overview.js";
 import { showTop } from "./paging.js";
 import { address, placeIn } from "./place.js";
+import { queuesQuestions, showQueues } from "./queues.js";
 import { showState, showTrouble, where } from "./state.js";
 
 const SETTLE_MS = 100;
@@ -26,6 +27,7 @@ const VIEWS = {
   keys: { title: "Keys", questions: keysQuestions, show: showKeys },
   locks: { title: "Locks", questions: locksQuestions, show: showLocks },
   jobs: { title: "Jobs", questions: jobsQuestions, show: showJobs },
+  queues: { title: "Queues", questions: queuesQuestions, show: showQueues },
   leases: { title: "Leases", questions: leasesQuestions, show: showLeases },
 };
 const part = (id) => document.getElementById(id);

@@ -1,6 +1,6 @@
 // The URL alone decides what is shown, so the back button and shared links work.
 //
-//   view      overview, keys, locks, jobs or leases
+//   view      overview, keys, locks, jobs, queues or leases
 //   prefix    how the keys begin, as an id; in the address it is text where it can be
 //   text      what their names contain
 //   after     where this page of a long list begins
@@ -12,7 +12,7 @@
 import { toId, toText } from "./ids.js";
 
 const PARTS = ["text", "after", "order", "key", "before", "version", "against"];
-const VIEWS = ["overview", "keys", "locks", "jobs", "leases"];
+const VIEWS = ["overview", "keys", "locks", "jobs", "queues", "leases"];
 
 export function placeIn(hash) {
   const [view, query] = hash.replace(/^#/, "").split(/\?(.*)/s);

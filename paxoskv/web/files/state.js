@@ -26,7 +26,8 @@ export function where() {
 export function showState() {
   const { data } = answerTo("overview");
   if (!data) return null;
-  const severity = silentS() ? "error" : ((data.problems[0] ?? data.job_problems?.[0])?.severity ?? "fine");
+  const worst = data.problems[0] ?? data.job_problems?.[0] ?? data.queue_problems?.[0];
+  const severity = silentS() ? "error" : (worst?.severity ?? "fine");
   const word = silentS()
     ? "no answer"
     : leader() === null
