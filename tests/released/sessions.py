@@ -60,6 +60,18 @@ SESSIONS = {
         "paxoskv rerun rare -o json",
         "paxoskv unlock chair --yes -o json",
     ),
+    "queues": (
+        ONE_NODE,
+        "paxoskv queues put tasks now -o json",
+        "paxoskv queues put tasks later --key report --cron '0 6 * * *' -o json",
+        *(f"paxoskv put tasks/.queue/parked/{number:016x}/1 failed" for number in (8, 9)),
+        "paxoskv queues -o json",
+        "paxoskv queues list tasks -o json",
+        "paxoskv queues list tasks --parked -o json",
+        "paxoskv queues remove tasks report -o json",
+        "paxoskv queues requeue tasks 8 -o json",
+        "paxoskv queues discard tasks 9 -o json",
+    ),
     "users": (
         ONE_NODE,
         "PAXOSKV_NEW_PASSWORD=long-first-password paxoskv user add root",
