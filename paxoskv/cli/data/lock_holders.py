@@ -69,7 +69,8 @@ def unlock_command(client: ClientOptions, name: str, token: int | None, yes: boo
     process is safer. Only the holders that were shown are freed, and the exit code is 1 if none is.
 
     The claim of a queue's item, and the member of a barrier or a partitioner, is freed only with the --token that
-    `paxoskv locks` shows. Such an item is ready again, and its attempt counts.
+    `paxoskv locks` shows. Such an item is ready again, and its attempt counts. Claims that a worker has made together
+    share a token.
     """
     whole = os.fsencode(name)
     lines = perform(client, lambda kv: lines_of(kv, whole))

@@ -9,7 +9,7 @@ from datetime import UTC, datetime, tzinfo
 from functools import lru_cache
 from typing import Any, NamedTuple
 
-from paxoskv.client import ops
+from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import to_bytes
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes import clock_periods, queue_records
@@ -92,7 +92,7 @@ class KeyedItems:
         elif contents := [to_bytes("value", value) for value in values]:
             first = (await self._kv.incr(keys.last, len(contents))).value - len(contents) + 1
             writes = [ops.put(keys.item(number), content) for number, content in enumerate(contents, first)]
-        return WholeKeys(scoped(ops.txn(then=writes), self._kv._prefix))
+        return WholeKeys(scoped(ops.txn(then=writes), internals_for_recipes.prefix(self._kv)))
 
     async def remove(self, key: Text) -> bool:
         """Remove a key with its item, and return whether it existed."""
@@ -105,7 +105,7 @@ class KeyedItems:
     async def scheduled(self, prefix: Text) -> AsyncIterator[tuple[str, Schedule]]:
         """Yield the keys with a prefix, in their order."""
         keys = self._keys
-        async for page in self._kv._pages(keys.record(to_bytes("prefix", prefix))):
+        async for page in internals_for_recipes.pages(self._kv, keys.record(to_bytes("prefix", prefix))):
             records = {entry.key: record for entry in page if (record := decode(entry, Record))}
             items = await read_each(
                 self._kv, [keys.item(one.number) for one in records.values() if one.look_ms is None]

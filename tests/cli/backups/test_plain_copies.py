@@ -239,7 +239,13 @@ def apples_sqlite(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sqlite3, "connect", Connection)
 
 
-@pytest.mark.usefixtures("apples_sqlite")
+@pytest.fixture
+def no_signals(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`shell` runs a command in a thread, which cannot handle signals."""
+    monkeypatch.setattr("paxoskv.cli.common.async_runner.call_on_signal", lambda *_: None)
+
+
+@pytest.mark.usefixtures("apples_sqlite", "no_signals")
 async def test_backups_pass_through_pipes_with_apples_sqlite(shell: Shell, call: Call, monkeypatch) -> None:
     give(shell.nodes[0])
     piped = await shell("backup", "-")
@@ -250,6 +256,7 @@ async def test_backups_pass_through_pipes_with_apples_sqlite(shell: Shell, call:
         assert call("inspect", "-").code == code
 
 
+@pytest.mark.usefixtures("no_signals")
 async def test_a_backup_for_a_pipe_without_a_temporary_directory_names_the_variable(shell: Shell, monkeypatch) -> None:
     give(shell.nodes[0])
     with monkeypatch.context() as patch:
