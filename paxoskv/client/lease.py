@@ -12,6 +12,7 @@ from paxoskv.client.caller_identity import BLOCKED
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.transport.lease_keepalive import KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.transport.leases_in_use import GIVE_UP_S as GIVE_UP_S, Use
+from paxoskv.client.transport.request_multiplexer import IS_CLOSED
 from paxoskv.client.transport.state import ClientState
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
@@ -163,7 +164,7 @@ class Lease:
             raise RuntimeError("a lease can only be entered once: create a new one")
         self._state.now_s()
         if self._state.keeper.is_closed:
-            raise RuntimeError("the client was closed")
+            raise RuntimeError(IS_CLOSED)
         return self._state.keeper.clock()
 
     def _keep(self, id: int, ttl_s: float, sent_s: float) -> KeptLease:

@@ -582,7 +582,7 @@ async def test_closing_the_client_ends_its_watches(node: FakeNode) -> None:
         await reading
     late = kv.watch("", revision=1)
     for _ in range(2):
-        with pytest.raises(RuntimeError, match="the client was closed"):
+        with pytest.raises(RuntimeError, match="the client is closed"):
             await late.next(PATIENCE_S)
 
 

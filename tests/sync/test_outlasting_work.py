@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import subprocess
 import sys
 import threading
@@ -36,6 +37,16 @@ def test_the_thread_of_the_last_client_stays_until_the_work_has_released_its_loc
         may_end.set()
     assert (leases, node.store.machine.leases) == (1, 0)
     assert type(working.exception()) is (LeaseLost if kind == "block" else Unavailable)
+    wait_for(lambda: set(threading.enumerate()) <= before)
+
+
+def test_the_thread_does_not_stay_for_a_block_that_can_never_end(node):
+    before = set(threading.enumerate())
+    with sync.connect(node.endpoint, timeout_s=60) as kv:
+        lock = sync.Lock(kv, "name", ttl_s=600).__enter__()
+    assert set(threading.enumerate()) - before
+    del lock
+    gc.collect()
     wait_for(lambda: set(threading.enumerate()) <= before)
 
 

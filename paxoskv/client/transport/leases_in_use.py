@@ -15,22 +15,30 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Coroutine
+import weakref
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, closing, suppress
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any
-from weakref import WeakValueDictionary
+from typing import Any, Protocol
 
 from paxoskv.client import process_hooks
 from paxoskv.errors import PaxoskvError
 
-if TYPE_CHECKING:
-    from paxoskv.client.store import Store
-
 GIVE_UP_S = 1.0
 """The longest wait for a revocation by a caller that was cancelled, has failed, has timed out or has no client."""
 
-Reconnect = Callable[[float], AbstractAsyncContextManager["Store"]]
+
+class LateCalls(Protocol):
+    """The calls with which work frees what it holds after its client has closed."""
+
+    def revoke(self, lease: int, /) -> Awaitable[object]:
+        """End a lease."""
+
+    def delete(self, key: bytes, /, *, expect: bytes) -> Awaitable[object]:
+        """Delete a key if it has this value. The result is true if it had."""
+
+
+Reconnect = Callable[[float], AbstractAsyncContextManager[LateCalls]]
 """Returns a block with a new connection to the cluster of a closed client, with that client's TLS and login.
 
 The argument is the timeout for connecting, and for each call.
@@ -58,7 +66,7 @@ class Use:
     def abandon(self) -> None:
         """Record that the work goes on in a thread for which nothing waits. The end of its block then ends nothing."""
         self._is_abandoned = True
-        self._uses._leave({self})
+        self._uses._leave(self)
 
     async def end(self) -> bool:
         """Record that the block of the work has ended. Return whether the caller has to revoke the lease."""
@@ -69,7 +77,7 @@ class LeasesInUse:
     """The leases of one client under which work runs. It is true while there are any.
 
     _running: the references are weak, because a block that nothing refers to was entered by hand, and can never end.
-    _left: the uses whose leases closing has left alone. _due: those of them that have ended.
+    _left: the leases that closing has left alone. _due: those of them whose use has ended.
     _is_unreachable: a revocation has failed. The others are not tried, or nested blocks would each wait in vain.
     """
 
@@ -77,15 +85,15 @@ class LeasesInUse:
         self.reconnect = reconnect
         self._loop = asyncio.get_running_loop()
         self._pid = os.getpid()
-        self._running: WeakValueDictionary[int, Use] = WeakValueDictionary()
-        self._left: set[Use] = set()
-        self._due: set[Use] = set()
+        self._running: weakref.WeakValueDictionary[int, Use] = weakref.WeakValueDictionary()
+        self._left: set[int] = set()
+        self._due: set[int] = set()
         self._has_changed = asyncio.Event()
         self._revoking = asyncio.Lock()
         self._is_disconnected = self._is_unreachable = False
 
     def __bool__(self) -> bool:
-        return bool(self._running)
+        return any(self._running.values())  # The length can still count a use that the collector has just taken.
 
     def begin(self, lease: int) -> Use:
         """Record that work begins under a lease. The caller has to keep the result."""
@@ -104,8 +112,9 @@ class LeasesInUse:
 
     def leave_to_work(self) -> set[int]:
         """Return the leases that the closing client must not revoke. From now on, this object revokes them."""
-        self._leave(set(self._running.values()))
-        return {use.lease for use in self._left}
+        for use in list(self._running.values()):
+            self._leave(use)
+        return self._left.copy()
 
     async def on_disconnected(self) -> None:
         """Revoke the leases whose work has ended during the closing. Earlier, that could have overtaken its writes."""
@@ -113,22 +122,28 @@ class LeasesInUse:
         await self._revoke_due()
 
     async def wait(self) -> None:
-        """Wait until all uses have ended."""
-        while self._running:
+        """Wait until all uses have ended, or can no longer end."""
+        while self:
             self._has_changed.clear()
             await self._has_changed.wait()
 
-    def _leave(self, uses: set[Use]) -> None:
-        if uses:
-            self._left |= uses
-            _UNFINISHED.add(self)
-            _revoke_at_exit_of(self._pid)
+    def _leave(self, use: Use) -> None:
+        self._left.add(use.lease)
+        weakref.finalize(use, self._on_collected).atexit = False
+        _UNFINISHED.add(self)
+        _revoke_at_exit_of(self._pid)
+
+    def _on_collected(self) -> None:
+        """Wake `wait`, from any thread. A forked child must not wake its parent's loop."""
+        if os.getpid() == self._pid:
+            with suppress(RuntimeError):  # The loop has ended.
+                self._loop.call_soon_threadsafe(self._has_changed.set)
 
     async def _end(self, use: Use) -> bool:
         try:
-            if use not in self._left:
+            if use.lease not in self._left:
                 return True
-            self._due.add(use)
+            self._due.add(use.lease)
             if self._is_disconnected and _is_running_here(self._loop):
                 await self._revoke_due()
             return False
@@ -151,19 +166,19 @@ class LeasesInUse:
             self._is_unreachable = True
             self._forget(self._due.copy())
 
-    async def _revoke(self, uses: set[Use]) -> None:
+    async def _revoke(self, leases: set[int]) -> None:
         """Raises: PaxoskvError if no node accepts the connection."""
 
-        async def revoke(kv: Store, lease: int) -> None:
+        async def revoke(kv: LateCalls, lease: int) -> None:
             with suppress(PaxoskvError):  # The lease has expired, or it will.
                 await kv.revoke(lease)
 
         async with self.reconnect(GIVE_UP_S) as kv:
-            await asyncio.gather(*(revoke(kv, use.lease) for use in uses))
+            await asyncio.gather(*(revoke(kv, lease) for lease in leases))
 
-    def _forget(self, uses: set[Use]) -> None:
-        self._due -= uses
-        self._left -= uses
+    def _forget(self, leases: set[int]) -> None:
+        self._due -= leases
+        self._left -= leases
         if not self._left:
             _UNFINISHED.discard(self)
 

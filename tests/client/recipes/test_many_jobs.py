@@ -92,7 +92,9 @@ async def test_a_wait_for_a_lock_that_is_held_elsewhere_holds_no_place(kv, other
     await make_due(kv, NAMES)
     async with AsyncExitStack() as held:
         for name in NAMES:
-            await held.enter_async_context(PeriodicJob(other, name, **YEARLY))
+            job = PeriodicJob(other, name, **YEARLY)
+            await job.acquire()
+            held.push_async_callback(job.release)
         async with in_a_scheduler(kv, [*NAMES, "early", "late"], partial(note, begun := [], 0)):
             for name in ("early", "late"):  # At first the others watch their locks, and later they wait in line.
                 await make_due(kv, [name])

@@ -191,6 +191,15 @@ async def test_closing_frees_a_lock_that_is_held_outside_a_block(node, program):
     assert node.store.machine.leases == 0
 
 
+async def test_work_that_uses_its_closed_client_is_told_the_remedy(program):
+    await program.begin("lock")
+    await program.call(program.kv.close)
+    for call in (lambda: program.kv.get("k"), program.recipes.Lock(program.kv, "other").acquire):
+        with pytest.raises(RuntimeError, match="the client is closed: call `open`"):
+            await program.call(call)
+    await program.finish()
+
+
 async def test_a_client_that_was_opened_again_leaves_the_lock_to_its_block_too(node, program):
     await program.begin("lock")
     for step in (program.kv.close, program.kv.open, program.kv.close, program.kv.open):
