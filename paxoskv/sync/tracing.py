@@ -35,7 +35,12 @@ from paxoskv.sync.loop_thread import SHARED, left
 
 _CLASSES = {**vars(mirrors), **vars(store), **vars(recipes), **vars(queue)}
 
-_BLOCKING_NAMES = {"__aenter__": "__enter__", "__aexit__": "__exit__", "_acquire": "acquire"}
+_BLOCKING_NAMES = {
+    "__aenter__": "__enter__",
+    "__aexit__": "__exit__",
+    "_acquire": "acquire",
+    "_enter_without_block": "enter",
+}
 
 _OWN_METHODS = (
     (recipes.Holding, HOLDING, "__enter__", "acquire"),

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from paxoskv import (
+    Barrier,
     Election,
     LeaseLost,
     Lock,
@@ -33,16 +34,24 @@ TTL_S = 10
 
 BLOCKS = {
     "lock": lambda recipes, kv: recipes.Lock(kv, "name"),
+    "lock that is taken again": lambda recipes, kv: recipes.Lock(kv, "name"),
     "reader": lambda recipes, kv: recipes.RWLock(kv, "name").read(),
     "writer": lambda recipes, kv: recipes.RWLock(kv, "name").write(),
     "semaphore": lambda recipes, kv: recipes.Semaphore(kv, "name", 1),
     "election": lambda recipes, kv: recipes.Election(kv, "name"),
     "job": lambda recipes, kv: recipes.PeriodicJob(kv, "name", **YEARLY),
     "claim": lambda recipes, kv: recipes.Queue(kv, "name").claim(),
+    "party": lambda recipes, kv: recipes.Barrier(kv, "name", 1),
+    "party that may fail": lambda recipes, kv: recipes.Barrier(kv, "name", 1, all_must_finish=False),
     "parts": lambda recipes, kv: recipes.Partitioner(kv, "name", ["a"]),
 }
 KINDS = [*BLOCKS, "lead", "run", "run_forever", "scheduler"]
-ERRORS = {"claim": RuntimeError, "run": Unavailable} | dict.fromkeys(["parts", "lead", "run_forever", "scheduler"])
+PARTIES = ["party", "party that may fail"]
+ERRORS = (
+    dict.fromkeys(["claim", *PARTIES], RuntimeError)
+    | {"run": Unavailable}
+    | dict.fromkeys(["parts", "lead", "run_forever", "scheduler"])
+)
 """What each kind raises after its client was closed, if not LeaseLost."""
 
 
@@ -92,6 +101,9 @@ class Program:
             async with recipe:
                 if kind == "parts":
                     await recipe.share()
+                elif kind == "lock that is taken again":
+                    await recipe.release()
+                    await recipe.acquire()
                 await self.work()
 
     def _create(self, kind: str) -> Any:
@@ -126,6 +138,9 @@ class BlockingProgram(Program):
             with recipe:
                 if kind == "parts":
                     recipe.share()
+                elif kind == "lock that is taken again":
+                    recipe.release()
+                    recipe.acquire()
                 self.work()
 
 
@@ -148,7 +163,8 @@ async def test_closing_tells_the_work_and_only_its_end_frees_what_it_holds(node,
     await program.call(program.kv.close)
     await asyncio.sleep(TTL_S / 2)
     assert node.store.machine.leases == 1
-    if kind != "run":  # A run that has seen the loss would raise that instead.
+    # A run that has seen the loss would raise that instead. The others cannot tell another task of a loss.
+    if kind not in ("run", "lock that is taken again", *PARTIES):
         assert program.recipe.is_lost
     is_cancelled = kind == "run" and program.recipes is client
     assert await program.finish() is (LeaseLost if is_cancelled else ERRORS.get(kind, LeaseLost))
@@ -249,6 +265,16 @@ async def test_a_member_that_has_taken_up_its_lease_again_keeps_its_parts_too(no
         await kv.close()
         assert (len(node.received("acquire")), node.store.machine.leases) == (1, 1)
     assert (node.store.machine.leases, bool(kv._state.keeper.in_use)) == (0, False)
+
+
+async def test_a_party_that_has_taken_up_its_lease_again_stays_in_its_round_too(node, kv):
+    with suppress(RuntimeError):
+        async with Barrier(kv, "name", 1):
+            suspend(2 * TTL_S)
+            await asyncio.sleep(TTL_S)
+            await kv.close()
+            leases = node.store.machine.leases
+    assert (leases, node.store.machine.leases, bool(kv._state.keeper.in_use)) == (1, 0, False)
 
 
 async def hold_until(kv: client.Client, name: str, may_end: asyncio.Event | None = None) -> None:

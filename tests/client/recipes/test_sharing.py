@@ -142,9 +142,16 @@ async def test_a_subtask_cannot_skip_acquire_or_end_the_block_of_its_task(kv: cl
     async with Lock(kv, "name") as lock:
         with pytest.raises(RuntimeError, match=r"belongs to the task .* can ask `is_lost`"):
             await asyncio.create_task(ensure())
-        with pytest.raises(RuntimeError, match=r"belongs to the task .* release it inside its block"):
-            await asyncio.create_task(lock.release())
+        with pytest.raises(RuntimeError, match=r"belongs to the task .* release it inside its block.*shield"):
+            await asyncio.shield(lock.release())
         assert await kv.txn(compare=[lock.guard])
+
+
+async def test_a_party_that_enters_through_another_task_can_leave_each_round(kv: client.Client) -> None:
+    barrier = client.Barrier(kv, "name", 1)
+    for _ in range(3):
+        await asyncio.create_task(barrier.enter())  # as `asyncio.wait_for` does before Python 3.12
+        await barrier.leave()
 
 
 async def test_a_subtask_releases_each_acquisition_for_which_it_was_started(kv: client.Client) -> None:
