@@ -11,6 +11,7 @@ from paxoskv.client import process_hooks
 from paxoskv.client.calls.base import Text
 from paxoskv.client.native_threads import start_real_thread, work_starter
 from paxoskv.client.ops import Compare
+from paxoskv.client.recipes.queue_items import Item
 from paxoskv.client.recipes.queue_run import ItemWork, check_item_work
 from paxoskv.client.recipes.queue_worker import Worker
 from paxoskv.client.recipes.stoppable import STOP_S
@@ -68,7 +69,7 @@ class Queue(Part[aio.Queue]):
 
     def run_forever(
         self,
-        work: Callable[[aio.Item], object],
+        work: Callable[[Item], object],
         *,
         limit: int = 1,
         time_limit_s: float | None = None,
@@ -84,11 +85,11 @@ class Queue(Part[aio.Queue]):
         loop, queue = self._running(), self._aio
         start = start_real_thread if real_thread else work_starter()
 
-        def attempt(item: aio.Item) -> object:
+        def attempt(item: Item) -> object:
             item._of_run("lost").lost = Lost(item.lost, self)
             return work(item)
 
-        def call(item: aio.Item) -> Awaitable[Ending]:
+        def call(item: Item) -> Awaitable[Ending]:
             return call_in_thread(queue._kv, queue._what, partial(attempt, item), start)
 
         process_hooks.before_pools_close(on_main_thread_end)  # This imports modules, which the loop must not do.

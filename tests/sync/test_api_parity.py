@@ -71,7 +71,10 @@ def test_blocking_classes_have_the_methods_and_arguments_of_the_asyncio_ones(nam
             expected = parameters(call)
             if call in (aio.PeriodicJob.run, aio.PeriodicJob.run_forever):  # blocking work has the caller's thread
                 assert expected.pop()[0] == "in_thread"
-            assert parameters(getattr(ours, attribute)) == expected, attribute
+            found = parameters(getattr(ours, attribute))
+            if call is aio.Queue.run_forever:  # only blocking work may get a greenlet
+                assert found.pop()[0] == "real_thread"
+            assert found == expected, attribute
             assert not inspect.iscoroutinefunction(getattr(ours, attribute))
 
 
