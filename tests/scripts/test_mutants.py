@@ -54,6 +54,7 @@ SAFETY_RULES = {
         81,
         82,
         83,
+        86,
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""

@@ -12,7 +12,7 @@ from paxoskv.paxos.ballot import NOOP
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from paxoskv.storage.witness import WITNESS_NAME, LastCommit, encode_witness, read_witness
-from tests.backup.making import machine_of, sent, write
+from tests.backup.making import FIRST_REVISION, machine_of, sent, write
 from tests.storage.journals import vote
 
 
@@ -72,7 +72,8 @@ def test_recover_does_not_take_a_checkpoint_without_its_journal_for_everything(c
     directory = tmp_path / "node1"
     config = NodeConfig(node=1, directory=directory, cluster={1: "127.0.0.1:7399"}, cluster_token="new")
     machine = machine_of(1)
-    asyncio.run(found_node(write(tmp_path / "old", sent(machine)), directory, config.cluster_id, 1, config.kv_limits))
+    backup = write(tmp_path / "old", sent(machine))
+    asyncio.run(found_node(backup, directory, config.cluster_id, 1, config.kv_limits, FIRST_REVISION))
 
     async def vote_once():
         journal = await Journal.open(directory, config.cluster_id, 1)
