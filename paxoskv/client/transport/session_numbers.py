@@ -119,14 +119,15 @@ class Session:
     def left_to_others(self) -> list[Leftover]:
         """Return what must be done about the writes in doubt, while a parent or a copy goes on using the session.
 
-        An empty write takes the number of the last of them, and acknowledges the others. That is not possible while an
-        older write is unfinished. The session then has to be closed, which its other user handles like an expiry.
+        An empty write acknowledges them. It takes none of their numbers, because a copy may still await that write, and
+        would get the empty write's reply. While an older write is unfinished, they cannot be acknowledged. The session
+        then has to be closed, which its other user handles like an expiry.
         """
         if not self.in_doubt:
             return []
         if self.acked < self.in_doubt:
             return [self._closing()._replace(disturbs_parent=True)]
-        command = commands.write(self.id, self.in_doubt, self.in_doubt - 1, NOTHING)
+        command = commands.write(self.id, self.in_doubt + 1, self.in_doubt, NOTHING)
         return [Leftover(self.cluster, self.id, self.slot, command)]
 
     def left_retired(self) -> list[Leftover]:

@@ -187,3 +187,26 @@ async def test_a_reconnect_costs_no_commit_and_a_close_waits_for_the_next_write(
         await asyncio.sleep(0.05)
     assert (await put).written
     assert node.store.session_count == 1
+
+
+@pytest.mark.asyncio_client
+async def test_settling_a_write_of_the_snapshot_does_not_answer_it_for_a_copy_that_still_waits(
+    node, copies, monkeypatch
+):
+    """Two writes are open in the snapshot. One copy gives up the later one, and finds the earlier one acknowledged."""
+    draw_steps(monkeypatch, 1000, 1000, 1000, 1000, 1000)
+    first, second, _ = copies
+    node.plan["put"] += [hold] * 4
+    low, given_up = (asyncio.create_task(first.put(key, "v")) for key in ("low", "high"))
+    await eventually(lambda: len(node.held) == 2)
+    shared_low, awaited = (asyncio.create_task(second.put(key, "v")) for key in ("low", "high"))
+    await eventually(lambda: len(node.held) == 4)
+    serve(*node.held[2])
+    await shared_low
+    await second.put("other", "v")
+    given_up.cancel()
+    serve(*node.held[0])
+    await low
+    serve(*node.held[3])
+    assert (await awaited).written
+    assert await second.get("high")
