@@ -23,7 +23,7 @@ from paxoskv.paxos.ballot import Slot
 from paxoskv.storage.bad_sectors import SECTOR_BYTES, read_or_zeros
 from paxoskv.storage.data_directory import FILE_MODE, usable
 from paxoskv.storage.errors import CommitsLost
-from paxoskv.storage.startup_checks import JOURNAL_NAME
+from paxoskv.storage.startup_checks import JOURNAL_NAME, has_journal
 from paxoskv.storage.vote_scan import Recovered
 
 WITNESS_NAME = "journal.seq"
@@ -119,6 +119,21 @@ def check_witness(directory: Path, incarnation: str, found: Recovered) -> None:
             " stop the original node and copy it again, into an empty directory. Otherwise replace this node by a new"
             " one, which needs a running majority. If it is the only node, or a majority has this error, stop all nodes"
             " and use `paxoskv recover`"
+        )
+
+
+def check_bootstrap(directory: Path) -> None:
+    """Refuse to bootstrap a member again whose witness has outlived its journal. Raises: StorageError.
+
+    A single node would start with an empty store. A node that rejoins gets a new number, so it needs no such check.
+    """
+    with usable(directory):
+        is_lost = not has_journal(directory) and read_witness(directory) is not None
+    if is_lost:
+        raise CommitsLost(
+            f"{directory / JOURNAL_NAME} is missing, but {WITNESS_NAME} shows that this node has run, so --bootstrap"
+            " would drop its writes. Put the file back, or replace this node by a new one. If it is the only node,"
+            " restore a backup, or empty the directory to begin with an empty store"
         )
 
 

@@ -105,6 +105,22 @@ async def test_a_running_node_writes_its_checkpoint_again_when_it_is_removed(nod
     assert (await node.status())["revision"] > state.revision
 
 
+async def test_a_single_node_that_has_lost_its_journal_is_not_bootstrapped_again(node: Node) -> None:
+    """No peer remembers it, and a clean stop leaves no log. Only the witness shows that it has run (P86)."""
+    journal, aside = node.directory / "journal.db", node.directory / "aside"
+    node.start("--bootstrap")
+    await node.serves()
+    await node.stop()
+    journal.rename(aside)
+    node.start("--bootstrap")
+    await node.speaks("journal.db is missing, but journal.seq shows that this node has run")
+    assert await node.ended() == QUARANTINED
+    assert not journal.exists()
+    aside.rename(journal)
+    node.start("--bootstrap")
+    await node.serves()
+
+
 async def test_a_node_that_was_emptied_and_bootstrapped_again_is_known_by_its_incarnation(cluster: Cluster) -> None:
     """It looks like a founding member, with the right list and --bootstrap; its peers remember its former life (P3)."""
     async with cluster.connect() as kv:
