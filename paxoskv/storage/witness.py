@@ -16,7 +16,8 @@ import os
 import struct
 import zlib
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from paxoskv.internal.disk_room import is_full
 from paxoskv.paxos.ballot import Slot
@@ -28,13 +29,13 @@ from paxoskv.storage.vote_scan import Recovered
 
 WITNESS_NAME = "journal.seq"
 
-_CHECKSUM_BYTES = 4
+_CHECKSUM = struct.Struct(">I")
 _NUMBERS = struct.Struct(">QQ")
 
 log = logging.getLogger(__name__)
 
 
-class LastCommit(NamedTuple):
+class LastCommit(Struct, frozen=True):
     """What a witness holds. Neither number ever falls in an intact journal.
 
     incarnation: that of the journal. seq: the commit's sequence number.
@@ -80,12 +81,12 @@ class Witness:
 def encode_witness(commit: LastCommit) -> bytes:
     """Return the contents of the file: a checksum, the numbers and the incarnation. The size never changes."""
     summed = _NUMBERS.pack(commit.seq, commit.gapless_slot) + commit.incarnation.encode()
-    return zlib.crc32(summed).to_bytes(_CHECKSUM_BYTES) + summed
+    return _CHECKSUM.pack(zlib.crc32(summed)) + summed
 
 
 def decode_witness(content: bytes) -> LastCommit | None:
     """Return the record in the contents of a file, or None if they are damaged."""
-    checksum, summed = content[:_CHECKSUM_BYTES], content[_CHECKSUM_BYTES:]
+    checksum, summed = content[: _CHECKSUM.size], content[_CHECKSUM.size :]
     if len(summed) <= _NUMBERS.size or int.from_bytes(checksum) != zlib.crc32(summed):
         return None
     return LastCommit(summed[_NUMBERS.size :].decode(errors="replace"), *_NUMBERS.unpack_from(summed))

@@ -57,7 +57,9 @@ def test_both_commands_report_a_damaged_last_commit(call, directory):
 
 def test_recover_reports_a_lost_commit_that_added_no_slot(call, directory):
     last = read_witness(directory)
-    (directory / WITNESS_NAME).write_bytes(encode_witness(last._replace(seq=last.seq + 1)))
+    (directory / WITNESS_NAME).write_bytes(
+        encode_witness(LastCommit(last.incarnation, last.seq + 1, last.gapless_slot))
+    )
     code, keys, missing = recover(call, directory)
     assert (code, keys) == (5, 5)
     assert missing.startswith("perhaps the latest slots, since the journal has lost its last commit")
