@@ -22,6 +22,7 @@ from typing import Final
 DIRECTORY: Final = b"/.queue/"
 MARK: Final = DIRECTORY + b"last"
 
+_NUMBER_DIGITS = 16
 _TIME_DIGITS = 15
 """Enough for the milliseconds of the year 9999, which is the last that a `datetime` has."""
 
@@ -76,9 +77,9 @@ class QueueLayout:
 
     def number_of(self, key: bytes) -> int | None:
         """Return the number in the key of an item or a claim. A key that no queue has written gives None."""
-        directory, _, number = key.rpartition(b"/")
-        is_number = number and not number.strip(b"0123456789abcdef")
-        return int(number, 16) if is_number and directory + b"/" in (self.items, self.claims) else None
+        directory, number = key[:-_NUMBER_DIGITS], key[-_NUMBER_DIGITS:]
+        is_ours = directory in (self.items, self.claims) and not number.strip(b"0123456789abcdef")
+        return int(number, 16) if is_ours else None
 
     def split_waiting(self, waiting: bytes) -> tuple[int, bytes]:
         """Return the time and the program's key in a waiting key. One that no queue has written gives 0 and b""."""
@@ -93,4 +94,4 @@ def is_mark(key: bytes) -> bool:
 
 def digits(number: int) -> bytes:
     """Encode a number for a key, so that keys sort in numeric order."""
-    return b"%016x" % number
+    return b"%0*x" % (_NUMBER_DIGITS, number)

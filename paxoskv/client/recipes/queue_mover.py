@@ -140,7 +140,7 @@ class Mover:
                 writes += queue_records.move(keys, state, number, period)
         try:
             return (await self._kv.txn(compare=compares, then=writes)).succeeded
-        except TooLarge:  # Some keys also withdraw an item, or the cluster has lower limits.
+        except (TooLarge, QuotaExceeded):  # Some keys also withdraw an item, a limit is lower, or the store is full.
             if len(due) == 1:
                 raise
         return await self._move(due[: len(due) // 2])

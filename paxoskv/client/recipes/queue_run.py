@@ -20,11 +20,22 @@ from paxoskv.client.recipes.retry import REFUSED_PAUSE_S, RETRY_S, WAIT_ERRORS
 from paxoskv.client.recipes.stoppable import LAST_WORDS_S
 from paxoskv.client.recipes.work import Ending, UnusableWork, check_work, failure_of
 from paxoskv.client.safe_logging import Log
-from paxoskv.errors import BadRequest, LeaseLost, LoginFailed, PaxoskvError, ProtocolMismatch, QuotaExceeded
+from paxoskv.errors import (
+    BadRequest,
+    LeaseLost,
+    LoginFailed,
+    OutcomeUnknown,
+    Overloaded,
+    PaxoskvError,
+    ProtocolMismatch,
+    QuotaExceeded,
+    Unavailable,
+)
 
 log = Log("paxoskv.client.recipes.queue")  # All parts of the queue share one logger.
 
-_NOT_THE_WORKS_FAULT = (*WAIT_ERRORS, LoginFailed, ProtocolMismatch)
+_NOT_THE_WORKS_FAULT = (Unavailable, Overloaded, OutcomeUnknown, LoginFailed, ProtocolMismatch)
+"""A finish needs no lease, so an error about one is caused by the work's own operations, and would never pass."""
 
 
 @dataclass(frozen=True)

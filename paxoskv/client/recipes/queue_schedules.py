@@ -27,6 +27,7 @@ KEY_BYTES_MAX = 512
 VALUE_BYTES_MAX = 16 * 1024
 """A move copies a value up to twice, and one transaction moves 25 keys."""
 
+_EARLIEST = datetime.min.replace(tzinfo=UTC)
 _CRON_CACHE = 4096
 _INTERVAL_ADVICE = "list the times instead, or let the work put its key again with `at`"
 
@@ -192,7 +193,7 @@ def _to_key(key: Text) -> bytes:
     if len(name) > KEY_BYTES_MAX:
         raise TooLarge(f"the key has {len(name)} bytes, but a key of a queue may have {KEY_BYTES_MAX}: shorten it")
     if name.decode(errors="replace").encode() != name:
-        raise BadRequest(f"the key {shown(name)} is not UTF-8: the keys of a queue are text, so encode it, as with hex")
+        raise BadRequest(f"the key {name!r:.40} is not UTF-8: the keys of a queue are text, so encode it, as with hex")
     return name
 
 
@@ -214,6 +215,8 @@ def _to_time_s(at: datetime) -> float:
             f"at={at} has no time zone, so each machine could read it as another time: use datetime.now(UTC), or give"
             " it a tzinfo"
         )
+    if at < _EARLIEST:
+        raise BadRequest(f"at={at} is before the year 1 in UTC, so its item could have no `due`: pass a later time")
     return at.timestamp()
 
 

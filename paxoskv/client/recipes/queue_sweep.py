@@ -11,6 +11,7 @@ from paxoskv.client.recipes import queue_records
 from paxoskv.client.recipes.queue_records import Origin, Writes, decode
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
+from paxoskv.errors import TooLarge
 from paxoskv.kv.queue_keys import QueueLayout, digits
 from paxoskv.net.protocol import prefix_end
 
@@ -59,8 +60,17 @@ class Sweeper:
         self._places[kind] = end or 0
         if gone:  # An item may have been parked or requeued between the reads, so each deletion checks again.
             steps = [ops.txn(self._is_gone(number), deletions(number, entries[number])) for number in gone]
-            await self._kv.txn(then=steps)
+            await self._apply(steps)
         return bool(gone)
+
+    async def _apply(self, steps: Writes) -> None:
+        try:
+            await self._kv.txn(then=steps)
+        except TooLarge:  # The cluster has lower limits.
+            if not (half := len(steps) // 2):
+                raise
+            await self._apply(steps[:half])
+            await self._apply(steps[half:])
 
     def _is_gone(self, number: int) -> list[ops.Compare]:
         return [ops.absent(self._keys.item(number)), ops.absent(ops.keys(self._keys.parked(number)))]

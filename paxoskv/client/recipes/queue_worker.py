@@ -34,7 +34,7 @@ from paxoskv.client.recipes.stoppable import Stoppable
 from paxoskv.client.safe_logging import Log
 from paxoskv.client.transport.background_tasks import FOREVER_S
 from paxoskv.client.transport.lease_keepalive import LeaseOwner
-from paxoskv.errors import Compacted, LeaseLost, LeaseNotFound, PaxoskvError
+from paxoskv.errors import BadRequest, Compacted, LeaseLost, LeaseNotFound, PaxoskvError
 from paxoskv.net.protocol import prefix_end
 
 log = Log("paxoskv.client.recipes.queue")  # All parts of the queue share one logger.
@@ -270,6 +270,9 @@ class Worker(Stoppable):
             won = await self._writer.take_many(numbers, key)
         except LeaseNotFound:
             key.mark_deleted()
+            return 0
+        except BadRequest as error:  # No claim could ever succeed, as in a guarded view.
+            self._end_with(error)
             return 0
         finally:
             if key.lease.is_entered:

@@ -80,7 +80,7 @@ async def test_each_rank_names_its_own_item_even_if_pages_end_early(kv, monkeypa
         assert await keys.free(rank, Hints()) == max(free[:rank], default=free_items.NoneFree(done.revision))
         for passed in (1, 2, 9, 27, 30):
             later = [number for number in free if number > passed]
-            assert await keys.free_after(passed, rank) == max(later[:rank], default=None)
+            assert await keys.free_on(Detour(passed, done.revision), rank) == max(later[:rank], default=None)
 
 
 async def test_an_item_that_returns_ahead_of_many_delayed_ones_costs_six_reads(node, kv):

@@ -3,6 +3,7 @@
 import asyncio
 import random
 from contextlib import suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
 
@@ -248,6 +249,7 @@ async def test_scheduled_lists_the_keys_with_a_time_or_an_item(queue):
     [
         ({"at": datetime(2030, 1, 1)}, BadRequest, "has no time zone"),
         ({"at": 1.9e9}, TypeError, "must be a datetime"),
+        ({"at": datetime.min.replace(tzinfo=timezone(timedelta(hours=1)))}, BadRequest, "before the year 1"),
         ({"cron": EACH_MINUTE}, BadRequest, "cron needs a key"),
         ({"key": "k", "cron": EACH_MINUTE, "at": datetime.now(UTC)}, BadRequest, "takes no `at`"),
         ({"key": "k", "cron": "61 * * * *"}, BadRequest, "no cron expression"),
@@ -363,7 +365,21 @@ async def test_stray_and_damaged_keys_block_nothing(kv, queue):
     assert (await values(queue), await stored(kv)) == ([b"w"], [])
 
 
-async def test_a_waiting_consumer_sweeps_what_belongs_to_no_item(kv):
+@each_way
+async def test_a_consumer_names_a_stray_key_among_the_items_and_ignores_one_beside_them(kv, queue, how):
+    taking = asyncio.create_task(take(queue, how, 60))
+    await asyncio.sleep(1)
+    await kv.put(KEYS.base + b"documentation", "")
+    await queue.put("v")
+    assert await taking == b"v"
+    await kv.put(KEYS.items + b"1", "")
+    with pytest.raises(BadRequest, match=r"'name/\.queue/items/1' does not belong"):
+        await take(queue, how, 0)
+
+
+@pytest.mark.parametrize("operations_max", [128, 16])
+async def test_a_waiting_consumer_sweeps_what_belongs_to_no_item(node, kv, operations_max):
+    node.store.limits = replace(node.store.limits, txn_operations_max=operations_max)
     queue = Queue(kv, "name", max_attempts=1, retry_delay_s=3600)
     await queue.put("parked", key="parked")
     await fail(queue)

@@ -229,9 +229,10 @@ async def test_items_that_always_fail_starve_no_later_one(kv, start):
     await eventually(lambda: kv.get("done"))
 
 
-async def test_writes_that_the_store_refuses_fail_the_attempt(kv, queue, start):
+@pytest.mark.parametrize("refused", [ops.incr("text"), ops.put("leased", "", lease=404)], ids=["incr", "lease"])
+async def test_writes_that_the_store_refuses_fail_the_attempt(kv, queue, start, refused):
     async def work(item):
-        item.then.append(ops.incr("text"))
+        item.then.append(refused)
 
     await kv.put("text", "no number")
     await queue.put("v")
@@ -303,6 +304,16 @@ async def test_stray_keys_stop_no_worker(kv, queue, start):
     await asyncio.sleep(1)
     await kv.put(KEYS.base + b"documentation", "")
     await queue.put("v")
+    await eventually(lambda: seen)
+
+
+@pytest.mark.parametrize("stray", [KEYS.items + b"readme", KEYS.items + b"1", KEYS.claims + b"readme"])
+async def test_a_worker_names_a_stray_key_among_its_own_and_goes_on_without_it(kv, queue, start, stray, caplog):
+    await kv.put(stray, "")
+    await queue.put("v")
+    await start(noting(seen := []))
+    await eventually(lambda: stray.decode() in caplog.text)
+    await kv.delete(stray)
     await eventually(lambda: seen)
 
 
@@ -527,3 +538,10 @@ async def test_work_that_cannot_run_is_refused_and_loses_no_item(node, queue, wo
         await asyncio.to_thread(sync.Queue(kv, "name").run_forever, work, **options)
     await asyncio.to_thread(kv.close)
     assert await queue.get(0) == b"v"
+
+
+async def test_a_worker_that_could_never_claim_raises(kv, queue):
+    await queue.put("v")
+    with pytest.raises(BadRequest, match="a guarded view"):
+        async with asyncio.timeout(60):
+            await Queue(kv.guarded(ops.absent("paused")), "name").run_forever(print)
