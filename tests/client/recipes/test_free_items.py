@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv import client
 from paxoskv.client import Queue, consumer_memory, internals_for_recipes, ops
-from paxoskv.client.consumer_memory import ConsumerMemory, Hints
+from paxoskv.client.consumer_memory import ConsumerMemory, Detour, Hints
 from paxoskv.client.recipes import free_items
 from paxoskv.errors import NoAnswer, PermissionDenied
 from paxoskv.net import protocol
@@ -106,7 +106,7 @@ async def test_a_claim_needs_one_lookup_among_few_claims_and_costs_no_more_among
 
 @pytest.mark.parametrize("how", ["claim", "get"])
 async def test_idle_workers_with_a_timeout_write_about_as_much_as_those_without(node, kv, monkeypatch, how):
-    monkeypatch.setattr(free_items, "_RANDOM", Random(1))
+    monkeypatch.setattr(consumer_memory, "_RANDOM", Random(1))
     node.always |= dict.fromkeys(("range", "acquire", "txn"), slowly)
 
     async def work(name, timeout_s):
@@ -135,7 +135,7 @@ async def test_idle_workers_with_a_timeout_write_about_as_much_as_those_without(
 
 @pytest.mark.parametrize("how", ["claim", "get"])
 async def test_a_worker_that_backs_off_takes_a_free_item_at_its_timeout_and_the_next_at_once(kv, monkeypatch, how):
-    monkeypatch.setattr(free_items._RANDOM, "random", lambda: 1.0)
+    monkeypatch.setattr(consumer_memory._RANDOM, "random", lambda: 1.0)
     queue, clock = Queue(kv, "name"), asyncio.get_running_loop().time
     internals_for_recipes.consumer_memory(kv).keep(queue._keys.items, Hints(backoff_s=1.0))
     for expected_s in (0.5, 0.1):
