@@ -1,0 +1,38 @@
+"""A key of a queue changes between the reads of a move or a put and its write."""
+
+import asyncio
+from datetime import UTC, datetime
+
+from paxoskv import Queue
+from tests.client.fake import hold
+from tests.support import eventually
+
+PAST = datetime(2000, 1, 1, tzinfo=UTC)
+
+
+async def held(node, call):
+    """Begin a call, and return its task once its first transaction waits in the node."""
+    node.plan["txn"].append(hold)
+    task = asyncio.create_task(call)
+    await eventually(lambda: node.held)
+    return task
+
+
+async def test_a_move_makes_no_item_of_a_key_that_was_removed_meanwhile(node, kv, other):
+    queue = Queue(kv, "name")
+    for key in ("kept", "removed"):
+        await queue.put(key, key=key, at=PAST)
+    getting = await held(node, Queue(other, "name").get(60))
+    assert await queue.remove("removed")
+    node.release()
+    assert (await getting, await queue.size()) == (b"kept", 0)
+
+
+async def test_a_put_withdraws_no_item_that_was_claimed_meanwhile(node, kv, other):
+    queue = Queue(kv, "name")
+    await queue.put("old", key="k")
+    putting = await held(node, Queue(other, "name").put("new", key="k", at=PAST))
+    async with queue.claim(0) as item:  # Leaving would raise LeaseLost.
+        node.release()
+        await putting
+    assert (item.value, await queue.get(60)) == (b"old", b"new")
