@@ -17,7 +17,8 @@ from paxoskv.cli.common.output import blob_field, escape, print_document, print_
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.client import Client
 from paxoskv.client.admin.queues import queue_reports
-from paxoskv.client.recipes.queue import Item, Queue
+from paxoskv.client.recipes.queue import Queue
+from paxoskv.client.recipes.queue_items import Item
 from paxoskv.client.recipes.queue_schedules import Schedule
 from paxoskv.client.recipes.wait_queue import directory
 from paxoskv.internal.advice import advice
