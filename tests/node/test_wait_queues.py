@@ -1,10 +1,12 @@
 """How a node finds the lines of locks and other recipes, and describes their parties."""
 
 from itertools import islice
+from unittest.mock import patch
 
 import pytest
 
 from paxoskv.kv import commands, job_runs, operations as ops, permissions
+from paxoskv.kv.history.recent_changes import History
 from paxoskv.kv.lock_holders import VALUE_BYTES
 from paxoskv.net import protocol
 from paxoskv.node import job_lookup, lock_holder_lookup
@@ -129,7 +131,6 @@ async def test_a_party_that_leaves_between_two_steps_is_not_shown_as_the_holder(
     monkeypatch.setattr(lock_holder_lookup, "_CHUNK", 2)
     node = LiveNode()
     await node.put(b"n/.lock/1", b"n/.lock/2", b"n/.lock/3")
-    await node.run(node.view().index())
     steps = seen_by(node).named(b"n", b"")
     list(islice(steps, 1))
     await node.write(ops.delete(b"n/.lock/1"))
@@ -172,7 +173,8 @@ async def test_a_holder_holds_since_its_last_blocker_left(dated, kind, steps, si
     for step in steps.split():
         key = b"n/.%b/%b" % (kind, step.lstrip(b"-"))
         await node.write(ops.delete(key) if step.startswith(b"-") else ops.put(key, b""))
-    assert [party.since_s for party in (await line_of(node)).parties if party.is_holder] == since
+    with patch.object(History, "_index_after", side_effect=AssertionError("indexing visits the whole history")):
+        assert [party.since_s for party in (await line_of(node)).parties if party.is_holder] == since
 
 
 @on_virtual_time

@@ -33,6 +33,22 @@ def test_a_key_is_read_as_it_was() -> None:
     assert record_at(d.machine, b"never", 3) is None
 
 
+@pytest.mark.parametrize("others", [0, 20_000])
+def test_the_last_deletion_of_a_key_is_found_until_it_is_compacted(others: int) -> None:
+    d = Driver(KvLimits())
+    for first in range(0, others, 100):
+        d.do(ops.txn([], [ops.put(b"k%d" % number, b"") for number in range(first, first + 100)]))
+    d.put(b"k", b"a")
+    d.delete(b"k")
+    d.put(b"k", b"b")
+    d.do(ops.delete_range(b"k", b"l", options=ops.BULK))
+    history = d.machine.store.history
+    revision, before = history.deletion_of(b"k")
+    assert (revision, unpack(before)[0], history.deletion_of(b"never")) == (d.machine.revision, b"b", None)
+    history.compact(revision)
+    assert history.deletion_of(b"k") is None
+
+
 def test_a_read_in_the_future_is_refused() -> None:
     """P29: nothing is told before it happened."""
     d = Driver()
