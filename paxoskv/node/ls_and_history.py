@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Iterator
-from itertools import groupby, islice
-from typing import NamedTuple
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Iterator
+from itertools import accumulate, islice
+from operator import add, itemgetter
+from typing import Generic, NamedTuple, TypeVar
 
 from paxoskv.internal.memory_budget import SMALL_BYTES
 from paxoskv.internal.time_budget import Steps
@@ -19,10 +20,12 @@ from paxoskv.net.protocol import prefix_end
 from paxoskv.node.read_view import PAST_KEYS, Expiring, View
 
 SEPARATOR = b"/"
+_AFTER_SEPARATOR = prefix_end(SEPARATOR)
 SIZED_KEYS = 1_000
 """The keys that are measured in one step, and the most children in a page of sizes."""
 SEEK_KEYS = 10
 """Finding or counting the keys of an interval costs about as much as scanning this many."""
+_KEYS_OF_A_STEP = 100
 
 
 class Readable:
@@ -59,51 +62,48 @@ def _start(interval: Interval) -> bytes:
     return interval[0]
 
 
-class Child(NamedTuple):
-    """A key, or a folder: a prefix that ends with the next separator. keys: how many readable ones it has."""
+Child = tuple[bytes, int, bool]
+"""The name of a key or a folder, how many readable keys it has, and whether it is a folder.
 
-    name: bytes
-    keys: int
-    is_folder: bool
+A folder is a prefix that ends with the next separator. Making a named tuple would double the work for a key.
+"""
 
+Sized = tuple[bytes, int, bool, int]
+"""A `Child`, and what its readable keys count for the quota."""
 
-class Sized(NamedTuple):
-    """A `Child`, and what its readable keys count for the quota."""
-
-    name: bytes
-    keys: int
-    is_folder: bool
-    size_bytes: int
+Row = TypeVar("Row", Child, Sized)
 
 
 def children(
     store: Store, readable: Readable, prefix: bytes, start: bytes, is_flat: bool = False
-) -> Iterator[Child | None]:
+) -> Iterator[list[Child]]:
     """Yield the readable keys and folders directly below a prefix, from `start` on. is_flat: no folders.
 
-    Each item takes about one seek, however many keys a folder has. None is a step without a result. The store may
-    change between two steps. Raises: Expiring.
+    Each step takes one seek, however many keys a folder has, and yields a few children or none. The store may change
+    between two steps. Raises: Expiring.
     """
     at = max(prefix, start)
     for low, high in readable.within(at, prefix_end(prefix)):
         at = max(at, low)  # a folder may reach into several intervals
         while not high or at < high:
             _check_cost(store, prefix)
-            key = next(store.keys_between(at, high), None)
-            if key is None:
+            keys = list(islice(store.keys_between(at, high), _KEYS_OF_A_STEP))
+            found = [(key, 1, False) for key in keys] if is_flat else _grouped(keys, len(prefix))
+            if not found:
                 break
-            slash = -1 if is_flat else key.find(SEPARATOR, len(prefix))
-            if slash < 0:
-                at = key + b"\0"
-                yield Child(key, 1, is_folder=False)
-                continue
-            folder, count = key[: slash + 1], 0
-            at = prefix_end(folder)
-            for part in counts(store, readable, folder):
-                count += part
-                yield None
-            yield Child(folder, count, is_folder=True)
-        yield None
+            name, _, is_folder = found[0]
+            if is_folder and (len(found) == 1 or name < at):  # It may have keys that were not among these.
+                count = 0
+                for part in counts(store, readable, name):
+                    count += part
+                    yield []
+                found = [(name, count, True)]
+            elif found[-1][2]:  # The next step has to find the end of that folder.
+                found.pop()
+            name, _, is_folder = found[-1]
+            at = prefix_end(name) if is_folder else name + b"\0"
+            yield found
+        yield []
 
 
 def counts(store: Store, readable: Readable, prefix: bytes) -> Iterator[int]:
@@ -111,6 +111,57 @@ def counts(store: Store, readable: Readable, prefix: bytes) -> Iterator[int]:
     for start, end in readable.within(prefix, prefix_end(prefix)):
         _check_cost(store, prefix)
         yield store.count(start, end)
+
+
+def _cost_of(step: list[Child]) -> int:
+    """Return how many keys a range could scan in the time of a step of `children`."""
+    return SEEK_KEYS + len(step)
+
+
+def _grouped(keys: list[bytes], depth: int) -> list[Child]:
+    """Return the children that sorted keys make up. depth: the length of their common prefix."""
+    found: list[Child] = []
+    at = 0
+    while at < len(keys):
+        if (slash := (key := keys[at]).find(SEPARATOR, depth)) < 0:
+            found.append((key, 1, False))
+            at += 1
+        else:
+            end = bisect_left(keys, key[:slash] + _AFTER_SEPARATOR, at)
+            found.append((key[: slash + 1], end - at, True))
+            at = end
+    return found
+
+
+def _sized(keys: list[bytes], records: list[bytes], depth: int) -> list[Sized]:
+    """Like `_grouped`, with sizes. records: those of the keys."""
+    found = _grouped(keys, depth)
+    sizes = [len(key) + len(record) + KEY_BYTES for key, record in zip(keys, records, strict=True)]
+    if len(found) < len(keys):
+        each = iter(sizes)
+        sizes = [sum(islice(each, count)) for _, count, _ in found]
+    return list(map(add, found, zip(sizes)))
+
+
+class _Page(Generic[Row]):
+    """The children of one answer, which has at least one. resume: the name of the first that it leaves out."""
+
+    def __init__(self, limit: int, names_bytes_max: int) -> None:
+        self.rows: list[Row] = []
+        self.resume: bytes | None = None
+        self.size_bytes = 0
+        self._limit = limit
+        self._bytes_max = names_bytes_max
+
+    def add(self, some: list[Row], is_due: bool = False) -> bool:
+        """Add the children that fit, and return whether one did not. is_due: the page has taken long enough."""
+        ends = list(accumulate(map(len, map(itemgetter(0), some)), initial=self.size_bytes))
+        room = 0 if is_due else min(self._limit - len(self.rows), bisect_right(ends, self._bytes_max) - 1)
+        count = min(max(room, 0 if self.rows else 1), len(some))
+        self.rows += some[:count]
+        self.size_bytes = ends[count]
+        self.resume = some[count][0] if count < len(some) else None
+        return self.resume is not None
 
 
 def _check_cost(store: Store, prefix: bytes) -> None:
@@ -172,27 +223,22 @@ class Listing:
 
     # Folders
 
-    def children(self, prefix: bytes, start: bytes, is_flat: bool = False) -> Iterator[Child | None]:
+    def children(self, prefix: bytes, start: bytes, is_flat: bool = False) -> Iterator[list[Child]]:
         """Yield the keys and folders directly below a prefix, as the function `children` does."""
-        for child in children(self._machine.store, self.readable, prefix, start, is_flat):
-            self.view.looked_at += PAGE_KEYS_MAX if self._machine.store.cutoff else SEEK_KEYS
-            yield child
+        for some in children(self._machine.store, self.readable, prefix, start, is_flat):
+            self.view.looked_at += PAGE_KEYS_MAX if self._machine.store.cutoff else _cost_of(some)
+            yield some
 
     def folder(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Child], bytes | None]:
         """Return a page of `children` at one revision, and where the next one starts. Raises: Expiring, NoRoom."""
-        found: list[Child] = []
-        resume, cost, size_bytes = None, 0, 0
-        for child in self.children(prefix, start):
-            cost += SEEK_KEYS
-            if child is None:
-                continue
-            size_bytes += len(child.name)
-            if found and (len(found) == limit or cost > PAGE_KEYS_MAX or size_bytes > PAGE_BYTES_MAX):
-                resume = child.name
+        page: _Page[Child] = _Page(limit, PAGE_BYTES_MAX)
+        cost = 0
+        for some in self.children(prefix, start):
+            cost += _cost_of(some)
+            if page.add(some, is_due=cost > PAGE_KEYS_MAX):
                 break
-            found.append(child)
-        self.view.check_room(size_bytes)
-        return found, resume
+        self.view.check_room(page.size_bytes)
+        return page.rows, page.resume
 
     def count(self, prefix: bytes) -> Steps[int]:
         """Return how many keys have a prefix. Raises: Expiring."""
@@ -216,28 +262,25 @@ class Listing:
                 self.view.looked_at += len(keys)
                 yield keys, at
 
-    def sizes(self, prefix: bytes, start: bytes) -> Iterator[Sized | None]:
-        """Yield what `children` yields, with sizes. It visits every key, and None is a step without a result.
+    def sizes(self, prefix: bytes, start: bytes, gives_up: Callable[[], bool] = bool) -> Iterator[list[Sized]]:
+        """Yield what `children` yields, with sizes. It visits every key, unless `gives_up` returns True before that.
 
         Between two steps, a peer's state may replace the store. Raises: Expiring.
         """
-        last = None
+        unfinished: list[Sized] = []  # the last child, if it is a folder that the next step may continue
         self._check_overdue(prefix)
         for keys, _ in self.names(prefix, start, SIZED_KEYS):
-            found: list[Sized | None] = []  # yielded only after the step, because the store may change then
-            records = iter(self._machine.store.packed_of(keys))
-            for name, group in groupby(keys, lambda key: key[: key.find(SEPARATOR, len(prefix)) + 1] or key):
-                lengths = list(map(len, group))
-                size_bytes = sum(lengths) + KEY_BYTES * len(lengths) + sum(map(len, islice(records, len(lengths))))
-                if last is not None and last.name == name:
-                    last = last._replace(keys=last.keys + len(lengths), size_bytes=last.size_bytes + size_bytes)
-                else:
-                    found.append(last)
-                    last = Sized(name, len(lengths), name.endswith(SEPARATOR) and name != prefix, size_bytes)
-            yield from found
-            yield None
+            if keys and gives_up():
+                break
+            found = _sized(keys, self._machine.store.packed_of(keys), len(prefix))
+            if unfinished and found and found[0][0] == unfinished[0][0]:
+                (name, count, _, size_bytes), (_, more, _, more_bytes) = unfinished.pop(), found[0]
+                found[0] = name, count + more, True, size_bytes + more_bytes
+            found[:0] = unfinished
+            unfinished = [found.pop()] if found and found[-1][2] else []
+            yield found
             self._check_overdue(prefix)
-        yield last
+        yield unfinished
 
     def _check_overdue(self, prefix: bytes) -> None:
         if self._machine.store.has_many_overdue(prefix, prefix_end(prefix)):
@@ -245,18 +288,12 @@ class Listing:
 
     def sized_folder(self, prefix: bytes, start: bytes, limit: int) -> Steps[tuple[list[Sized], bytes | None]]:
         """Return a page of `sizes`, and where the next one starts."""
-        found: list[Sized] = []
-        resume, size_bytes = None, 0
-        for child in self.sizes(prefix, start):
-            if child is None:
-                yield
-                continue
-            size_bytes += len(child.name)
-            if found and (len(found) in (limit, SIZED_KEYS) or size_bytes > SMALL_BYTES):
-                resume = child.name
+        page: _Page[Sized] = _Page(min(limit, SIZED_KEYS), SMALL_BYTES)
+        for some in self.sizes(prefix, start):
+            if page.add(some):
                 break
-            found.append(child)
-        return found, resume
+            yield
+        return page.rows, page.resume
 
     # The history
 

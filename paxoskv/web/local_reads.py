@@ -18,6 +18,8 @@ from paxoskv.web.cluster_overview import NodeView
 
 SEARCH_S = 1.0
 """After this time, a search returns what it has found so far."""
+MEASURING_S = 4.0
+"""The same for the sizes of a folder. A second later, the page would refuse the read."""
 
 
 class State(NamedTuple):
@@ -41,6 +43,11 @@ class State(NamedTuple):
     def is_late(self) -> bool:
         """Whether it is time to answer with what was found so far."""
         return time.time() - self.now_s > SEARCH_S
+
+    @property
+    def is_out_of_time(self) -> bool:
+        """The same for a read that cannot be continued."""
+        return time.time() - self.now_s > MEASURING_S
 
     def time_s(self, revision: int) -> float | None:
         """Return the time of a revision, or None if this node does not know it."""

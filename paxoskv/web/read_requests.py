@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from heapq import heappush, heappushpop
+from operator import itemgetter
 from typing import Any
 
 from paxoskv.internal.time_budget import Steps
@@ -23,6 +23,7 @@ ROWS = 100
 NAMES_BYTES_MAX = 64 << 10
 """The total size of the names in one answer. Long names reduce the number of rows, to a minimum of one."""
 _CHUNK = 1000
+_KEYS, _BYTES = itemgetter(1), itemgetter(3)  # of a `Sized`
 
 
 class BadParameter(ValueError):
@@ -101,17 +102,20 @@ def rows(prefix: bytes, after: bytes, is_flat: bool) -> Work:
     def work(state: State) -> Steps[dict[str, Any]]:
         listing, size_bytes, following = state.listing, 0, None
         found: list[dict[str, Any]] = []
-        for child in listing.children(prefix, after, is_flat):
-            if child is not None:
-                size_bytes += len(child.name)
-                if found and (len(found) == ROWS or size_bytes > NAMES_BYTES_MAX):
-                    following = to_id(child.name)
-                    break
-                if child.is_folder:
-                    found.append({"folder": name(child.name), **identity(child.name), "count": child.keys})
-                else:
-                    found.append(entry(state, child.name, listing.record(child.name), PREVIEW_BYTES))
+        for some in listing.children(prefix, after, is_flat):
             yield
+            for child, count, is_folder in some:
+                size_bytes += len(child)
+                if found and (len(found) == ROWS or size_bytes > NAMES_BYTES_MAX):
+                    following = to_id(child)
+                    break
+                if is_folder:
+                    found.append({"folder": name(child), **identity(child), "count": count})
+                elif (record := listing.record(child)) is not None:
+                    found.append(entry(state, child, record, PREVIEW_BYTES))
+                yield
+            if following is not None:
+                break
         total = yield from listing.count(prefix)
         return {"rows": found, "next": following, "total": total, "is_partial": False}
 
@@ -122,24 +126,24 @@ def largest(prefix: bytes) -> Work:
     """Return the work that lists the largest folders and keys below a prefix."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        kept: list[tuple[int, Sized]] = []  # a heap, with the smallest on top
-        total = size_bytes = 0
-        for child in state.listing.sizes(prefix, b""):
-            if child is None:
-                yield
-                continue
-            total, size_bytes = total + child.keys, size_bytes + child.size_bytes
-            (heappush if len(kept) < ROWS else heappushpop)(kept, (child.size_bytes, child))
+        kept: list[Sized] = []  # the smallest first
+        measured = size_bytes = 0
+        is_partial = False
+
+        def gives_up() -> bool:
+            nonlocal is_partial
+            is_partial = state.is_out_of_time
+            return is_partial
+
+        for some in state.listing.sizes(prefix, b"", gives_up):
+            measured, size_bytes = measured + sum(map(_KEYS, some)), size_bytes + sum(map(_BYTES, some))
+            kept = sorted(kept + some, key=_BYTES)[-ROWS:]
+            yield
         found = [
-            {
-                "folder" if one.is_folder else "key": name(one.name),
-                **identity(one.name),
-                "count": one.keys,
-                "bytes": size,
-            }
-            for size, one in sorted(kept, reverse=True)
+            {"folder" if is_folder else "key": name(child), **identity(child), "count": count, "bytes": size}
+            for child, count, is_folder, size in reversed(kept)
         ]
-        return {"rows": found, "next": None, "total": total, "bytes": size_bytes}
+        return {"rows": found, "next": None, "total": measured, "bytes": size_bytes, "is_partial": is_partial}
 
     return work
 

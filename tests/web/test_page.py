@@ -94,6 +94,19 @@ async def test_folders_and_keys_can_be_sorted_by_their_bytes(stage: Stage) -> No
         await tab.sees("50.2 KB in 1 key", ".keys .folder")
 
 
+async def test_sizes_that_took_too_long_are_shown_as_far_as_they_were_measured(stage: Stage, monkeypatch) -> None:
+    await stage.kv.put_many({f"partly/{name}": "" for name in ("a", "b/1", "b/2", "c")})
+    async with stage.tab("#keys?prefix=partly/") as tab:
+        await tab.sees("4 keys in all")
+        await tab.run(
+            "{ const real = fetch; window.fetch = async (url, options) => { const answer = await real(url, options);"
+            " if (!`${url}`.includes('sizes')) return answer;"
+            " return Response.json({ ...(await answer.json()), is_partial: true }) } }"
+        )
+        await tab.click(".choice a", "By size")
+        await tab.sees("time was up after the first 4 keys")
+
+
 async def test_a_late_response_does_not_replace_a_newer_view(stage: Stage) -> None:
     await stage.kv.put_many({"slow/old": "", "quick/new": ""})
     async with stage.tab("#overview") as tab:

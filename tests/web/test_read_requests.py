@@ -108,6 +108,19 @@ async def test_the_pages_of_every_list_have_each_row_once(served, monkeypatch, c
     assert (called(largest["rows"])[:2], len(largest["rows"]), largest["total"]) == (["k/n/2", "k/n/0"], 3, count)
 
 
+async def test_sizes_end_with_what_was_measured_when_the_time_is_up(
+    served: tuple[Visitor, paxoskv.Client, Ask], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, kv, ask = served
+    await kv.put_many(dict.fromkeys(["a", "b/1", "b/2", "c"], ""))
+    assert not (await ask("sizes"))["is_partial"]
+    answers = iter([False, True])
+    monkeypatch.setattr("paxoskv.node.ls_and_history.SIZED_KEYS", 2)
+    monkeypatch.setattr(local_reads.State, "is_out_of_time", property(lambda _: next(answers)))
+    found = await ask("sizes")
+    assert (called(found["rows"]), found["total"], found["is_partial"]) == ([("b/", 1), "a"], 2, True)
+
+
 async def test_a_search_looks_at_names_and_says_how_far_it_came(
     served: tuple[Visitor, paxoskv.Client, Ask], monkeypatch: pytest.MonkeyPatch
 ) -> None:

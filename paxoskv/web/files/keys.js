@@ -181,6 +181,8 @@ function keyRow(place, one, key, timeS, nowS, mark) {
 }
 
 function told({ text, order, after }, { rows, changes, next, total, is_partial, bytes: sizeBytes }) {
+  if (order === SIZE && is_partial)
+    return `The node's time was up after the first ${many(total, "key")}, which have ${size(sizeBytes)}. To measure all, run paxoskv ls --by-size.`;
   if (order === SIZE && rows.length) return `${size(sizeBytes)} in ${many(total, "key")}, as the quota counts them`;
   if (order === LATEST)
     return changes.length ? "The latest changes that the history still has." : "The history has no changes here.";
