@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import islice
+from operator import attrgetter
 from typing import Any, NoReturn
 
 import click
@@ -38,6 +39,7 @@ from paxoskv.errors import PaxoskvError
 from paxoskv.internal.msgpack_encoder import pack
 
 PAGE_ENTRIES = 1000
+_PAGE_BYTES = 128 << 10
 _OPENING = '{"entries": ['
 
 
@@ -155,15 +157,16 @@ def _sort_on_disk(
 
     async def fetch(kv: Client) -> CountOfKeys:
         count = await kv.count(**which | {"created": (0, 0), "modified": (0, 0)})
-        entries = kv.scan(
+        pages = kv._pages(
             descending=descending,
             limit=limit + 1 if limit and by == "key" else None,
             keys_only=listing.keys_only and by != "value",
             **which | {"revision": count.revision or None},
         )
-        async for entry in entries:
-            shown = entry._replace(value=b"") if listing.keys_only else entry
-            database.execute("INSERT INTO entries VALUES (?, ?, ?)", (entry.key, getattr(entry, by), pack(shown)))
+        async for page in pages:
+            shown = [entry._replace(value=b"") for entry in page] if listing.keys_only and by == "value" else page
+            rows = zip(map(attrgetter("key"), page), map(attrgetter(by), page), map(pack, shown), strict=True)
+            database.executemany("INSERT INTO entries VALUES (?, ?, ?)", rows)
         return count
 
     try:
@@ -171,15 +174,27 @@ def _sort_on_disk(
             database.execute("CREATE TABLE entries (key, field, entry)")
             count = perform(client, fetch)  # print afterwards, because Ctrl-C cannot interrupt a busy event loop
             order = f"field {'DESC' if descending else 'ASC'}, key"
-            rows = database.execute(f"SELECT rowid FROM entries ORDER BY {order}")
-            for row in islice(rows, min(limit, sys.maxsize) if limit else None):
-                (packed,) = database.execute("SELECT entry FROM entries WHERE rowid = ?", row).fetchone()
-                listing.add([Entry(*unpackb(packed))])
+            database.execute(f"CREATE INDEX sorted ON entries ({order})")  # So the sort does not copy the entries.
+            rows = database.execute(f"SELECT entry FROM entries INDEXED BY sorted ORDER BY {order}")
+            for page in _pages_of(islice(rows, min(limit, sys.maxsize) if limit else None)):
+                listing.add(page)
             listing.end(total=count.keys, more=rows.fetchone() is not None, **place(count))
     except sqlite3.OperationalError as error:
         raise unwritable(
             "a temporary file for the sort (set TMPDIR to another folder)", OSError(0, str(error))
         ) from None
+
+
+def _pages_of(rows: Iterable[tuple[bytes]]) -> Iterator[list[Entry]]:
+    """Yield packed entries in pages, so that memory does not grow with the range."""
+    page: list[Entry] = []
+    size_bytes = 0
+    for (packed,) in rows:
+        page.append(Entry._make(unpackb(packed)))
+        if (size_bytes := size_bytes + len(packed)) >= _PAGE_BYTES:
+            yield page
+            page, size_bytes = [], 0
+    yield page
 
 
 async def _read(kv: Client, listing: _Listing, limit: int | None, **arguments: Any) -> int:
