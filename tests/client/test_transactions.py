@@ -10,9 +10,9 @@ import pytest
 from paxoskv import client
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest, LeaseNotFound, NotANumber, OutcomeUnknown, TooLarge, Unavailable
-from paxoskv.kv import replies
+from paxoskv.kv import commands, operations, replies
 from paxoskv.net import protocol
-from tests.client.fake import BALLOT, FakeNode, apply_and_drop, raw, reply
+from tests.client.fake import BALLOT, FakeNode, apply_and_drop, raw, reply, serve
 
 pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
@@ -165,6 +165,24 @@ async def test_many_keys_are_written_and_read_at_one_revision(node: FakeNode) ->
         b"b": (b"3", 2),
         b"c": (b"4", 2),
     }
+
+
+async def test_many_keys_are_read_at_one_revision_although_a_write_comes_between(node: FakeNode) -> None:
+    def write_and_serve(connection, request):
+        session = node.store.apply(commands.open_session())[3]
+        changes = [operations.put(b"changed", b"2"), operations.put(b"new", b"2"), operations.delete(b"deleted")]
+        node.store.apply(commands.write(session, 1, 0, operations.txn((), changes)))
+        serve(connection, request)
+
+    async with client.connect(node.endpoint) as kv:
+        before = await kv.put_many(dict.fromkeys(["first", "changed", "deleted", "same"], "1"))
+        node.plan["get"].extend([serve, write_and_serve])
+        found = await kv.get_many(["first", "changed", "deleted", "new", "same"])
+        assert await kv.get("new")
+    assert (found.revision, len(node.received("get"))) == (before.revision, 5 + 3 + 1)
+    assert [(key, one.value) for key, one in found.entries.items()] == [
+        (key, b"1") for key in (b"first", b"changed", b"deleted", b"same")
+    ]
 
 
 async def test_nothing_is_read_at_a_revision_before_the_first(node: FakeNode) -> None:
