@@ -19,8 +19,8 @@ To add a method:
 `tests/grpc/test_messages.py` compares the messages with etcd's.
 
 Where to start reading: `methods` and `messages` (the API), `api` (the way of a call to its handler), `call_context` (a
-call, and `paxoskv.node.api` in etcd's terms), `deadlines`, `errors` and `responses` (what clients receive). The
-handlers: `put_delete_compact`, `ranges` and `txn`, `watch` (with `watch_event_encoding` and `watch_send_queue`),
-`leases`, `locks` (and elections), `auth`, `maintenance`, `snapshot`. `client` is the other side. The JSON gateway is in
-`paxoskv.web.etcd_json_gateway`. `client_oversight` counts and blocks clients.
+call, and `paxoskv.node.api` in etcd's terms), `deadlines`, `errors`, `responses` and `json_responses` (what clients
+receive). The handlers: `put_delete_compact`, `ranges` and `txn`, `watch` (with `watch_event_encoding` and
+`watch_send_queue`), `leases`, `locks` (and elections), `auth`, `maintenance`, `snapshot`. `client` is the other side.
+The JSON gateway is in `paxoskv.web.etcd_json_gateway`. `client_oversight` counts and blocks clients.
 """

@@ -3,25 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from base64 import b64encode
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from paxoskv.etcd import responses
+from paxoskv.etcd import json_responses, responses
 from paxoskv.etcd.messages import WatchResponse
-from paxoskv.grpc.protobuf import MASK_64, Deferred
+from paxoskv.grpc.protobuf import Deferred
 from paxoskv.grpc.protojson import transcode
 from paxoskv.internal.memory_budget import RELAYED_BYTES, MemoryBudget, Reservation
 from paxoskv.kv.history.recent_changes import Event
-from paxoskv.kv.key_records import Record, is_deadline
 from paxoskv.node.api import Events
 
 SLICE_BYTES = 128 << 10
 """A large response is handed to its connection in parts of at most this size."""
-_SIGN = 1 << 63
 
 
 class Format:
@@ -45,30 +42,10 @@ class Format:
         return b"".join(encoded)[self.separator_bytes :]
 
 
-def _json_event(revision: int, change: Event, with_previous: bool) -> bytes:
-    """Return a comma and an event. To transcode a page of them would hold up the node for 60 ms (P42)."""
-    key, record, previous = change
-    if record is None:
-        text = b'"type":"DELETE","kv":{"key":"%b","mod_revision":"%d"}' % (b64encode(key), revision)
-    else:
-        text = b'"kv":' + _json_key_value(key, record)
-    if with_previous and previous is not None:
-        return b',{%b,"prev_kv":%b}' % (text, _json_key_value(key, previous))
-    return b",{%b}" % text
-
-
-def _json_key_value(key: bytes, record: Record) -> bytes:
-    value, created, modified, version, lease = record
-    text = b'"create_revision":"%d","mod_revision":"%d","version":"%d"' % (created, modified, version)
-    of_value = b',"value":"%b"' % b64encode(value) if value else b""
-    of_lease = b',"lease":"%d"' % ((lease + _SIGN & MASK_64) - _SIGN) if lease and not is_deadline(lease) else b""
-    return b'{"key":"%b",%b%b%b}' % (b64encode(key), text, of_value, of_lease)
-
-
 class JsonFormat(Format):
     """Writes it as the JSON gateway sends it."""
 
-    event = staticmethod(_json_event)
+    event = staticmethod(json_responses.event)
     separator_bytes = len(",")
 
     def response(self, fields: bytes) -> bytes:
