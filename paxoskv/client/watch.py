@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import weakref
+from collections import deque
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
@@ -18,6 +19,8 @@ from paxoskv.errors import Overloaded, Unavailable
 
 T = TypeVar("T")
 U = TypeVar("U")
+
+_AT_HAND_MAX = 100
 
 
 class Watch:
@@ -58,8 +61,7 @@ class Watch:
         self._dropped: weakref.finalize[..., Watch]
         self._is_closed = False
         self._is_entered = False
-        self._batch = Batch(0, ())
-        self._at = 0
+        self._at_hand: deque[Event] = deque()  # taken from the stream, but not read yet
         self._revision = 0
 
     def __repr__(self) -> str:
@@ -98,7 +100,7 @@ class Watch:
         The timeout begins once the watch has started, which is subject to the client's own timeout. No change after a
         TimeoutError or a cancellation is missed.
         """
-        if self._at == len(self._batch.events):
+        while (event := self._take()) is None:
             batch = self._pop()
             if batch is None:
                 patience_s = to_patience_s(timeout_s)
@@ -108,11 +110,7 @@ class Watch:
                         batch = await self._popped(False)
                 except TimeoutError:
                     raise TimeoutError(f"no change came within {patience_s} s") from None
-            self._batch, self._at = batch, 0
-        event = self._batch.events[self._at]
-        self._at += 1
-        if self._at == len(self._batch.events):
-            self._revision = event.revision
+            self._at_hand.extendleft(reversed(batch.events))
         return event
 
     def close(self) -> None:
@@ -123,7 +121,28 @@ class Watch:
             self._state.keepalive.close_stream(self._stream)
             self._stream.news.set()
             self._stream = None
+        self._at_hand.clear()
         self._is_closed = True
+
+    def _take(self) -> Event | None:
+        """Return the next change if it is at hand. Any thread may call this."""
+        try:
+            event = self._at_hand.popleft()
+        except IndexError:
+            return None
+        if event.is_last:
+            self._revision = event.revision
+        return event
+
+    async def _next_of_many(self, timeout_s: float | None = None) -> Event:
+        """Like `next`, but put more changes at hand. Switching threads for each would take ten times as long."""
+        event = await self.next(timeout_s)
+        while len(self._at_hand) < _AT_HAND_MAX and (batch := self._pop_from_stream()) is not None:
+            self._at_hand.extend(batch.events)
+        return event
+
+    def _many_at_a_time(self) -> AsyncGenerator[Event, None]:
+        return Resumable(self._next_of_many, self._leave)
 
     async def _next_batch(self, progress: bool) -> Batch:
         """Return what is left of the revision being read, or the next one."""
@@ -133,9 +152,13 @@ class Watch:
 
     def _pop(self) -> Batch | None:
         """Return the next batch if it has already arrived, as most have."""
-        left, self._at = self._batch.events[self._at :], len(self._batch.events)
-        if left:  # several tasks may have waited for the same revision
-            return Batch(self._batch.revision, left)
+        left: list[Event] = []  # Several tasks may have waited for the same revision.
+        with suppress(IndexError):  # Nothing is at hand, or another thread was faster.
+            while self._at_hand and not (left and left[-1].is_last):
+                left.append(self._at_hand.popleft())
+        return Batch(left[0].revision, tuple(left)) if left else self._pop_from_stream()
+
+    def _pop_from_stream(self) -> Batch | None:
         stream = self._stream
         if stream is None:
             return None
