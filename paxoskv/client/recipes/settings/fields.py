@@ -286,6 +286,8 @@ def _to_folder(shape: Shape, default: Any) -> Folder:
 
 def _parts(shape: Shape, default: Any) -> dict[Any, Any]:
     """Return the parts of a default by their names, so that a key can replace one of them."""
+    if default is MISSING:
+        return {}
     if isinstance(default, Mapping):
         names = value_encoding.to_json(dict.fromkeys(default), shape.is_pydantic)
         return {name: Default(part) for name, part in zip(names, default.values(), strict=True)}
