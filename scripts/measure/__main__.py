@@ -25,6 +25,7 @@ from scripts.measure import (
     size,
     timed_items,
     whole_run,
+    width,
 )
 from scripts.measure.growth_units import RECIPES
 from scripts.measure.meters import require_proc
@@ -65,7 +66,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure paxoskv with throwaway clusters. `page` runs the others, except `bare`, `growth` and `queue`."""
+    """Measure with throwaway clusters. `page` runs the others, except `bare`, `growth`, `queue` and `width`."""
     require_proc()
     # pip compiles what it installs. In a checkout with PYTHONDONTWRITEBYTECODE, each node would compile at every start.
     if not compileall.compile_dir(Path(paxoskv.__file__).parent, quiet=2):
@@ -242,6 +243,20 @@ def growth_command(
 def queue_command(rounds: int | None, output: str, **options: Any) -> None:
     """Measure three workers of a queue with times, beside arq on one Redis, in about ten minutes."""
     _show(timed_items.measure(rounds=rounds or timed_items.ROUNDS, **options), output)
+
+
+@main.command("width")
+@click.option("--keys", type=click.IntRange(10_000), default=width.KEYS, show_default=True, help="Of 100 bytes each.")
+@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether etcd takes turns.")
+@beside_option
+@rounds_option
+@etcd_option
+@dir_option
+@output_option
+def width_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
+    """Measure common commands, calls and views of the web page on a large store. A round takes about two minutes."""
+    table = width.measure(rounds=rounds or width.ROUNDS, etcd=etcd if has_rival else None, **options)
+    click.echo(json.dumps(table.document()) if output == "json" else width.markdown(table))
 
 
 @main.command("page")
