@@ -18,7 +18,7 @@ from paxoskv.client.recipes.stoppable import STOP_S
 from paxoskv.client.recipes.work import Ending
 from paxoskv.errors import OutcomeUnknown
 from paxoskv.sync.daemon_thread_exit import staying_awake
-from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating, leaving, making
+from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating_pages, leaving, making
 from paxoskv.sync.job_threads import KEPT, Kept, deferred, on_main_thread_end, stop_at_exit
 from paxoskv.sync.store import Lost, Store, asyncio_store
 from paxoskv.sync.work_threads import call_in_thread
@@ -55,10 +55,10 @@ class Queue(Part[aio.Queue]):
     put = blocking(aio.Queue.put)
     putting = blocking(aio.Queue.putting)
     remove = blocking(aio.Queue.remove)
-    scheduled = iterating(aio.Queue.scheduled)
+    scheduled = iterating_pages(aio.Queue.scheduled, aio.Queue._scheduled_pages)
     size = blocking(aio.Queue.size)
     claim = making(aio.Queue.claim, lambda claim, queue: Claim(claim, queue))
-    parked = iterating(aio.Queue.parked)
+    parked = iterating_pages(aio.Queue.parked, aio.Queue._parked_pages)
     requeue = blocking(aio.Queue.requeue)
     discard = blocking(aio.Queue.discard)
     _pop = acquiring(aio.Queue._pop, aio.Queue._put_back)

@@ -103,20 +103,22 @@ class KeyedItems:
             if not state.modified or await self._apply(state, queue_records.remove(self._keys, state)):
                 return state.exists
 
-    async def scheduled(self, prefix: Text) -> AsyncIterator[tuple[str, Schedule]]:
-        """Yield the keys with a prefix, in their order."""
+    async def scheduled(self, prefix: Text) -> AsyncIterator[list[tuple[str, Schedule]]]:
+        """Yield the keys with a prefix, in their order and in pages."""
         keys = self._keys
         async for page in internals_for_recipes.pages(self._kv, keys.record(to_bytes("prefix", prefix))):
             records = {entry.key: record for entry in page if (record := decode(entry, Record))}
             items = await read_each(
                 self._kv, [keys.item(one.number) for one in records.values() if one.look_ms is None]
             )
+            found = []
             for whole, record in records.items():
                 item = items.get(keys.item(record.number))
                 if record.look_ms is not None or item is not None:
                     key = whole.removeprefix(keys.records).decode(errors="backslashreplace")
                     value = record.value if item is None else item.value
-                    yield key, Schedule(value, record.due_s, record.cron, record.timezone)
+                    found.append((key, Schedule(value, record.due_s, record.cron, record.timezone)))
+            yield found
 
     async def states_of(self, names: Sequence[bytes]) -> list[KeyState]:
         """Read keys. The reads need not agree, because a write that is decided from them checks `unchanged`."""
