@@ -1,7 +1,7 @@
 """Small modules that several packages share. None of their names is public.
 
 - What differs between Windows and Unix: `systems`.
-- Encoding and decoding: `msgpack_encoder`, `untrusted_input`, `durations` and `text_encoding`.
+- Encoding and decoding: `msgpack_encoder`, `untrusted_input`, `durations`, `text_encoding` and `letter_case`.
 - A node's time and memory: `time_budget`, `memory_budget`, `upload_budget`, `request_budgets` and `gc_tuning`.
 - Measuring: `histogram` and `tcp_progress`.
 - Starting processes: `python_command` and `launch_method`.

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import get_args
 
+from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.job_reports import LINE, StoredJob
 from paxoskv.kv.job_runs import FOLDER, RECORD_BYTES_MAX
@@ -24,10 +25,10 @@ _KEYS_MAX = 1000
 
 
 def names(view: View, prefix: bytes, start: bytes, text: bytes = b"") -> Steps[tuple[list[bytes], bytes | None]]:
-    """Return a page of the jobs that the caller may read, and where the next starts. text: in the lowercase names."""
+    """Return a page of the jobs that the caller may read, and where the next starts. text: in the `folded` names."""
     found: list[bytes] = []
     for name in _all_names(view.machine, prefix, start):
-        if text in name.lower() and all(view.may_read(*one) for one in _intervals(name)):
+        if text in folded(name) and all(view.may_read(*one) for one in _intervals(name)):
             if len(found) == NAMES:
                 return found, name + FOLDER
             found.append(name)

@@ -298,10 +298,10 @@ class Listing:
     # The history
 
     def changes(self, key: bytes, before: int, limit: int) -> Steps[list[KeyChange]]:
-        """Return the latest changes of a key before a revision, or up to now if that is 0. Raises: Refusal."""
+        """Return the first items of the function `versions`, however large their values. Raises: Refusal."""
         yield from self.view.index()
         self.view.check(key, key + b"\0")
-        return list(islice(changes_of(self._machine.store, key, before), limit))
+        return list(islice(versions(self._machine.store, key, before), limit))
 
     def versions(self, key: bytes, before: int, limit: int) -> Steps[tuple[list[KeyChange], bool]]:
         """Return a page of the function `versions`, and whether more follow. Raises: Refusal, NoRoom."""

@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterator
 from itertools import islice
 
+from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv import queue_reports
 from paxoskv.kv.key_records import CREATED, LEASE, header, is_deadline
@@ -31,11 +32,11 @@ _SEEKS = 6
 
 
 def page(view: View, prefix: bytes, start: bytes, text: bytes = b"") -> Steps[tuple[list[QueueReport], bytes | None]]:
-    """Return a page of the queues that the caller may read, and where the next starts. text: in the lowercase names."""
+    """Return a page of the queues that the caller may read, and where the next starts. text: in the `folded` names."""
     found: list[QueueReport] = []
     following = None
     for name in _all_names(view.machine, prefix, start):
-        if text in name.lower() and _may_read(view, name):
+        if text in folded(name) and _may_read(view, name):
             if len(found) == QUEUES:
                 following = name + MARK
                 break

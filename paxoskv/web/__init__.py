@@ -9,7 +9,8 @@ Where to start reading: `server` (the port) and `routes`.
   port before the node has joined).
 - Monitoring: `health`, `metrics`.
 - The page: `page` (its API), `files` (HTML and scripts).
-- Its reads: `read_requests` (parsing), `local_reads` (permissions), `history`, `lock_and_lease_lists`.
+- Its reads: `read_requests` (parsing), `local_reads` (permissions), `history`, `lock_and_lease_lists`,
+  `busiest_clients`.
 - Formatting: `entry_encoding`.
 - Logins and changes: `logins`, `key_edits`.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from paxoskv.internal.time_budget import Steps
-from paxoskv.kv.key_records import LEASE, VALUE
+from paxoskv.kv.key_records import LEASE, MODIFIED, VALUE, Record
 from paxoskv.node.ls_and_history import KeyChange
 from paxoskv.web.entry_encoding import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.key_edits import may_change
@@ -30,7 +30,7 @@ def key(wanted: bytes, revision: int) -> Work:
                 "may_change": may_change(state.node, state.view.caller, wanted)
             }
             return described | {"mark": None} if record and record[LEASE] else described
-        return version(state, wanted, (yield from state.view.record_at(wanted, revision)), VALUE_BYTES_SHOWN)
+        return version(state, wanted, (yield from _record_at(state, wanted, revision)), VALUE_BYTES_SHOWN)
 
     return work
 
@@ -39,7 +39,7 @@ def value(wanted: bytes, revision: int) -> Work:
     """Return the work that reads a key's whole value at a revision, or now if that is 0. Raises: NoValue."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        record = yield from state.view.record_at(wanted, revision or state.node.state.revision)
+        record = yield from _record_at(state, wanted, revision or state.node.state.revision)
         if record is None:
             raise NoValue("there is no such key" if not revision else f"there was no such key at revision {revision}")
         return {"value": record[VALUE]}  # not copied before there is memory for it
@@ -47,8 +47,18 @@ def value(wanted: bytes, revision: int) -> Work:
     return work
 
 
+def _record_at(state: State, wanted: bytes, revision: int) -> Steps[Record | None]:
+    """The version that a key had where the history begins is still there, although its own revision is compacted."""
+    if revision < state.node.state.compacted_revision:
+        yield from state.view.index()  # first, because the history may get shorter meanwhile
+        oldest = yield from state.view.record_at(wanted, state.node.state.compacted_revision)
+        if oldest is not None and oldest[MODIFIED] <= revision:
+            return oldest
+    return (yield from state.view.record_at(wanted, revision))
+
+
 def changes(wanted: bytes, before: int) -> Work:
-    """Return the work that lists a key's latest changes before a revision, or up to now if that is 0."""
+    """Return the work that lists a key's latest versions before a revision, or up to now if that is 0."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
         found = yield from state.listing.changes(wanted, before, CHANGES + 1)

@@ -13,6 +13,7 @@ from paxoskv.kv.job_reports import LINE, NEED_IDLE, Action
 from paxoskv.kv.job_runs import FOLDER
 from paxoskv.kv.operations import (
     EQUAL,
+    EXPIRES,
     GREATER,
     KEEP_LEASE,
     LEASE,
@@ -53,16 +54,24 @@ def may_change(node: NodeApi, caller: Caller, key: bytes) -> bool:
 
 
 async def change(
-    node: NodeApi, caller: Caller, key: bytes, value: bytes | None, modified: int | None, must_expire: bool = False
+    node: NodeApi,
+    caller: Caller,
+    key: bytes,
+    value: bytes | None,
+    modified: int | None,
+    must_expire: bool = False,
+    ttl_ms: int | None = None,
 ) -> int:
-    """Set a key, keeping its lease, or delete it if `value` is None. Return the revision.
+    """Set a key, or delete it if `value` is None. Return the revision.
 
     modified: the key's revision when the user saw it, 0 if it was absent, or None to skip the check.
     must_expire: write only if the key has a TTL or a lease. The write itself checks that, because either can end at any
     moment.
+    ttl_ms: the key's new TTL, 0 for none, or None to keep the TTL or lease that it has.
     Raises: Changed, Permanent, Refusal.
     """
-    operation = delete(key) if value is None else put_with(key, value, options=KEEP_LEASE)
+    options = KEEP_LEASE if ttl_ms is None else EXPIRES if ttl_ms else 0
+    operation = delete(key) if value is None else put_with(key, value, ttl_ms or 0, options)
     seen = [] if modified is None else [(MODIFIED, EQUAL, key, None, modified)]
     if not must_expire:
         return (await _if_as_seen(node, caller, seen, operation)).revision

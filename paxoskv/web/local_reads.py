@@ -81,7 +81,8 @@ async def read(view: NodeView, caller: Caller, asked: ReadRequest, mark: str | N
         state = State(node, node.reader.listing(caller, asked.start, asked.end), time.time())
         if asked.is_for_admins:
             state.view.check_admin()
-        about = _about(state, f"{node.state.rights.changes}.{caller.epoch or 0}-{node.state.revision}")
+        revisions = f"{node.state.compacted_revision}.{node.state.revision}"
+        about = _about(state, f"{node.state.rights.changes}.{caller.epoch or 0}-{revisions}")
         if about["mark"] == mark:
             return {"is_same": True, **about}
         if (found := await node.reader.browse(asked.work(state))) is not None:

@@ -1,4 +1,4 @@
-"""Lists leases, jobs, queues, and the holders of locks, elections and semaphores, for the web page."""
+"""Lists leases, jobs, queues, and the holders and waiters of locks, elections and semaphores, for the web page."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.job_runs import LAST, JobRun
@@ -24,7 +25,7 @@ LEASES = 100
 FIRST_KEYS = 3
 _CHUNK = 500
 SHOWN_MAX = 10
-"""At most this many holders per line, and schedules per job, are shown."""
+"""At most this many holders and this many waiters per line, and schedules per job, are shown."""
 
 
 def leases(after: int) -> Work:
@@ -72,19 +73,20 @@ def _logins(state: State) -> Steps[set[int]]:
 
 
 def locks(prefix: bytes, after: bytes, text: str) -> Work:
-    """Return the work that lists the lines with a prefix, and their holders, starting at `after`.
+    """Return the work that lists the lines with a prefix, and their parties, starting at `after`.
 
     text: a case-insensitive filter on the names.
     """
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        lines, following = yield from HolderLookup(state.listing).page(prefix, after, LOCKS, text.encode().lower())
+        lines, following = yield from HolderLookup(state.listing).page(prefix, after, LOCKS, folded(text.encode()))
         described = []
         for line in lines:
-            holders = [_holder(state, party) for party in line.parties[:SHOWN_MAX] if party.is_holder]
+            holders = [_party(state, party) for party in line.parties[:SHOWN_MAX] if party.is_holder]
+            waiters = [party for party in line.parties if not party.is_holder][:SHOWN_MAX]
             counts = {"holding": line.holding, "waiting": line.waiting}
             described.append({"name": name(line.name), "kind": line.kind, **identity(line.name), **counts})
-            described[-1]["holders"] = holders
+            described[-1] |= {"holders": holders, "waiters": [_party(state, party) for party in waiters]}
             yield
         return {"locks": described, "next": following and to_id(following), "mark": None}
 
@@ -95,7 +97,7 @@ def jobs(prefix: bytes, after: bytes, text: str) -> Work:
     """Return the work that lists jobs in the same way."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        names, following = yield from stored_jobs.names(state.view, prefix, after, text.encode().lower())
+        names, following = yield from stored_jobs.names(state.view, prefix, after, folded(text.encode()))
         described = []
         for job in names:
             may = may_change(state.node, state.view.caller, job + LAST)
@@ -114,7 +116,7 @@ def queues(prefix: bytes, after: bytes, text: str) -> Work:
     """Return the work that lists queues in the same way."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        reports, following = yield from queue_lookup.page(state.view, prefix, after, text.encode().lower())
+        reports, following = yield from queue_lookup.page(state.view, prefix, after, folded(text.encode()))
         described = []
         for report in reports:
             described.append({**asdict(report), "name": name(report.name), **identity(report.name)})
@@ -125,10 +127,11 @@ def queues(prefix: bytes, after: bytes, text: str) -> Work:
 
 
 def _run(run: JobRun) -> dict[str, Any]:
-    return {"host": name(run.host.encode()), "pid": run.pid, "started_s": run.started_s, "duration_s": run.duration_s}
+    times = {"started_s": run.started_s, "duration_s": run.duration_s}
+    return {"host": name(run.host.encode()), "pid": run.pid, "error": run.error, **times}
 
 
-def _holder(state: State, party: HolderOrWaiter) -> dict[str, Any]:
+def _party(state: State, party: HolderOrWaiter) -> dict[str, Any]:
     return {
         "key": name(party.key),
         **identity(party.key),

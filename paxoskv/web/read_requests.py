@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from operator import itemgetter
 from typing import Any
 
+from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.ls_and_history import Sized
@@ -150,15 +151,15 @@ def largest(prefix: bytes) -> Work:
 
 def search(prefix: bytes, after: bytes, text: str) -> Work:
     """Return the work that finds the keys below a prefix that contain `text` in any case, starting at `after`."""
-    wanted = text.encode().lower()
+    wanted = folded(text.encode())
 
     def work(state: State) -> Steps[dict[str, Any]]:
         listing = state.listing
         found: list[bytes] = []
         following: bytes | None = None
         for names, bound in listing.names(prefix, after, _CHUNK):
-            if wanted in b"\n".join(names).lower():  # most chunks have no match
-                found += [key for key in names if wanted in key.lower()]
+            if wanted in folded(b"\n".join(names)):  # most chunks have no match
+                found += [key for key in names if wanted in folded(key)]
             if len(found) > ROWS:
                 found, following = found[:ROWS], found[ROWS]
             elif state.is_late:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import quote
 
 import pytest
 import pytest_asyncio
@@ -20,7 +21,7 @@ from paxoskv.net import passwords
 from paxoskv.web.entry_encoding import to_id
 from tests.backup.making import FIRST_REVISION
 from tests.cluster.clusters import Cluster
-from tests.security import security as security
+from tests.security import PLAIN, Security, security as security
 from tests.support import LOOPBACK, PortLease
 from tests.web.browser import WIDE, Browser, Tab, browser
 
@@ -39,7 +40,8 @@ class Stage(NamedTuple):
 
     def address(self, place: str = "", node: int = 1) -> str:
         """Return where the page of a node is. place: what it is to show, as `#keys`."""
-        return f"http://{LOOPBACK}:{self.cluster[node].client_port + HTTP_PORT_OFFSET}/{place}"
+        scheme = "https" if self.cluster.ssl else "http"
+        return f"{scheme}://{LOOPBACK}:{self.cluster[node].client_port + HTTP_PORT_OFFSET}/{place}"
 
     @asynccontextmanager
     async def tab(self, place: str = "", user: str = "", size: tuple[int, int] = WIDE) -> AsyncIterator[Tab]:
@@ -58,7 +60,7 @@ class Stage(NamedTuple):
 
 def place_of(key: str | bytes) -> str:
     """Return the place that shows a key."""
-    return f"#keys?key={to_id(key.encode() if isinstance(key, str) else key)}"
+    return f"#keys?key={quote(key)}" if isinstance(key, str) else f"#keys?key-id={to_id(key)}"
 
 
 async def log_in(tab: Tab, user: str) -> None:
@@ -71,15 +73,17 @@ async def log_in(tab: Tab, user: str) -> None:
 
 
 @asynccontextmanager
-async def standing(directory: Path, nodes: int) -> AsyncIterator[Stage]:
+async def standing(
+    directory: Path, nodes: int, security: Security = PLAIN, flags: Sequence[str] = ()
+) -> AsyncIterator[Stage]:
     """A cluster with a page on each node, its users, and a browser, until the end of the block."""
     async with AsyncExitStack() as stack:
         chromium = await stack.enter_async_context(browser(directory / "profile"))  # first, as it may skip the test
         ports = PortLease()
         stack.callback(ports.release)
-        cluster = Cluster(directory, ports, nodes)
+        cluster = security.applied_to(Cluster(directory, ports, nodes))
         for node in cluster:
-            node.flags += ["--listen-http", f"{LOOPBACK}:{node.client_port + HTTP_PORT_OFFSET}"]
+            node.flags += ["--listen-http", f"{LOOPBACK}:{node.client_port + HTTP_PORT_OFFSET}", *flags]
         await stack.enter_async_context(cluster)
         kv = await stack.enter_async_context(cluster.connect())
         await _people(kv)

@@ -187,7 +187,9 @@ HTTP = {
     ],
     **{f"GET /page/{name}": each(KEYS, READ, lambda key: {"id": to_id(key)}) for name in ("key", "value", "history")},
     "GET /page/leases": once(ADMIN, {}),
+    "GET /page/clients": once(ADMIN, {}),
     "POST /page/key": [
+        *each(KEYS, WRITE, lambda key: {"id": to_id(key), "modified": None, "value": "1", "ttl_ms": 600_000}),
         *each(KEYS, WRITE, lambda key: {"id": to_id(key), "modified": None, "value": "1"}),
         *each(KEYS, BOTH, lambda key: {"id": to_id(key), "modified": 1, "value": None}),
         *each(KEYS, BOTH, lambda key: {"id": to_id(key), "modified": None, "restore": 1}),

@@ -7,7 +7,6 @@ import json
 import tempfile
 from pathlib import Path
 
-from paxoskv.web.entry_encoding import to_id
 from tests.manual import ROOT
 from tests.web.conftest import Stage, standing
 
@@ -28,7 +27,7 @@ async def picture(stage: Stage) -> bytes:
         await stage.kv.put(f"config/prod/{name}", json.dumps(DATABASE if name == "database" else {"value": len(name)}))
     changed = {**DATABASE, "host": "db2.example"}
     revision = (await stage.kv.put("config/prod/database", json.dumps(changed))).revision
-    place = f"#keys?prefix=config/prod/&key={to_id(b'config/prod/database')}&version={revision}"
+    place = f"#keys?prefix=config/prod/&key=config/prod/database&version={revision}"
     async with stage.tab(place, "ana", SIZE) as tab:
         await tab.sees("db1.example", ".difference")
         await tab.until("document.querySelector('#state .fine')")

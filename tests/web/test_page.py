@@ -7,7 +7,6 @@ import json
 import pytest
 
 import paxoskv
-from paxoskv.web.entry_encoding import to_id
 from tests.support import eventually
 from tests.web.browser import CHROMIUM, PHONE, PROBE, UNTIL_S
 from tests.web.conftest import Stage, enforced, log_in
@@ -255,7 +254,7 @@ async def test_the_page_shows_the_holder_of_a_lock_and_since_when(stage: Stage) 
 async def test_a_key_that_expires_says_when_and_then_that_it_has(stage: Stage) -> None:
     await stage.kv.put("soon/a", "v", ttl_s=80)
     left = "Number(/Expires\\s+in (\\d+) s/.exec(document.querySelector('.facts').innerText)[1])"
-    async with stage.tab(f"#keys?prefix=soon/&key={to_id(b'soon/a')}") as tab:
+    async with stage.tab("#keys?prefix=soon/&key=soon/a") as tab:
         first = await tab.until(left)
         assert "Lease" not in await tab.run("document.querySelector('.facts').innerText")
         await tab.until(f"{left} < {first}")

@@ -26,7 +26,7 @@ async def value(stage: Stage, key: str) -> bytes | None:
 
 async def test_a_new_key_whose_name_is_changed_leaves_the_other_one_alone(stage: Stage) -> None:
     await stage.kv.put("new/a", "old")
-    async with stage.tab("#keys?prefix=other/&key=new", "ana") as tab:
+    async with stage.tab("#keys?prefix=other/&new=1", "ana") as tab:
         await tab.until("document.querySelector('#draft input').value === 'other/'")
         await tab.run("location.hash = '#keys?prefix=new/'")
         await tab.sees("a", ".keys")

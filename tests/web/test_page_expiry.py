@@ -15,13 +15,14 @@ pytestmark = [
 ]
 
 
-async def test_restoring_asks_only_if_the_ttl_would_be_lost(stage: Stage) -> None:
+async def test_restoring_asks_about_the_ttl_only_if_it_would_be_lost(stage: Stage) -> None:
     for value in ("first", "second"):
         await stage.kv.put("ttl/restored", value, ttl_s=3600)
     async with stage.tab(place_of("ttl/restored"), "ana") as tab:
         await tab.sees("with a TTL", ".history")
         await tab.click(".history a", "first")
         await tab.click(".restore")
+        await tab.click("dialog button", "Restore")
         await tab.sees("restored", "#notice")  # a late notice would replace the next one
         await tab.sees("first", "#entry > pre")
         assert await stage.kv.ttl("ttl/restored")

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 import paxoskv
-from paxoskv.web.entry_encoding import to_id
 from tests.web.browser import CHROMIUM, PHONE
 from tests.web.conftest import Stage
 
@@ -46,16 +45,17 @@ async def test_every_view_can_be_read_and_fits_a_phone(stage: Stage) -> None:
     await stage.kv.put(key, "long-value-without-any-blank" * 20)
     await stage.kv.put(key, '{"a": "' + "x" * 300 + '"}')
     revision = (await stage.kv.put(key, '{"a": 1}')).revision
-    entry = f"#keys?prefix=looks/&key={to_id(key.encode())}"
+    entry = f"#keys?prefix=looks/&key={key}"
     views = {
         "#overview": "Members",
         "#keys?prefix=looks/": "All keys",
         "#keys?order=latest": "The latest changes",
         f"{entry}&version={revision}": "What it changed",
-        "#keys?key=new": "A new key",
+        "#keys?new=1": "A new key",
         "#locks": "ana@build-7",
         "#queues?text=looks": "Oldest ready",
         "#leases": "in all",
+        "#clients": "Requests/s",
     }
     queue = "looks/" + "q" * 90 + "/.queue/"
     await stage.kv.put_many({queue + rest: "1" for rest in ("last", "parked/1/1")})
@@ -82,7 +82,7 @@ async def test_all_of_it_works_by_keyboard(stage: Stage) -> None:
         await tab.press("Tab", "Tab", "Tab", "Tab", "Enter")
         await tab.until("document.activeElement.tagName === 'TEXTAREA'")
         await tab.type("by keyboard ")
-        await tab.press("Tab", "Enter")
+        await tab.press("Tab", "Tab", "Enter")
         await tab.sees("by keyboard", "#entry > pre")
         await tab.until("document.activeElement.id === 'edit'")
         await tab.press("Tab", "Tab", "Tab", "Enter")

@@ -19,7 +19,7 @@ pytestmark = [
     pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed"),
 ]
 
-VIEWS = ("Keys", "Locks", "Jobs", "Queues", "Leases", "Overview")
+VIEWS = ("Keys", "Locks", "Jobs", "Queues", "Leases", "Clients", "Overview")
 
 
 async def test_the_header_and_the_title_name_the_view_the_host_and_the_cluster(stage: Stage) -> None:
@@ -102,3 +102,32 @@ async def test_waiters_and_periods_are_described_in_plain_words(stage: Stage) ->
         schedules = ["every 3600 s", "every 5400 s", "every 61 s", "every 0.5 s", "0 3 * * *"]
         words = await tab.run(f"import('./page/format.js').then((one) => {schedules}.map(one.scheduleInWords))")
         assert words == ["every hour", "every 90 minutes", "every 61 seconds", "every 0.5 s", "0 3 * * *"]
+
+
+async def test_a_typed_address_opens_the_key_that_it_names(stage: Stage) -> None:
+    keys = ['a"b', "config/db", "new", "abcd", "c++ 100%"]
+    await stage.kv.put_many({key: f"value of {key}" for key in keys})
+    async with stage.tab() as tab:
+        for key in keys:
+            await tab.go(stage.address(f"#keys?key={key}"))
+            await tab.sees(f"value of {key}", "#entry > pre")
+            await tab.click("#entry a", "Close")
+            await tab.until("!document.querySelector('#entry')")
+        for place in ('#keys?key-id=a"b', '#keys?prefix-id=a"b', "#locks"):
+            await tab.go(stage.address(place))
+            await tab.until("!document.querySelector('#entry')")
+        await tab.sees("Locks", "h1")
+    for key in keys:
+        await stage.kv.delete(key)
+
+
+async def test_the_link_of_every_key_opens_that_key(stage: Stage) -> None:
+    keys = [b"\x9d\xec", b"\xff", *map(str.encode, ["\ufeffa", "a\r\nb\0", " a+b ", "a&new=1#%2F", "*", "ü😀"])]
+    await stage.kv.put_many({key: f"linked {key.hex()}." for key in keys})
+    async with stage.tab() as tab:
+        for key in keys:
+            await tab.go(stage.address("#keys?order=latest"))
+            await tab.click(".browser:not(.open) .keys a", f"linked {key.hex()}.")
+            await tab.sees(f"linked {key.hex()}.", "#entry > pre")
+    for key in keys:
+        await stage.kv.delete(key)

@@ -78,6 +78,10 @@ async def test_a_change_needs_all_its_fields_and_touches_only_its_own_keys():
             ("key", {"id": 1, "modified": None, "value": "v"}),
             ("key", {"id": b"a/1", "modified": None, "value": "v", "must_expire": 1}),
             ("key", {"id": b"a/1", "modified": None, "restore": 99}),
+            *(
+                ("key", {"id": b"a/1", "modified": None, "value": "v", "ttl_ms": wrong})
+                for wrong in (-1, 1.5, True, "1", ops.TTL_MS_MAX + 1)
+            ),
             ("folder", {"id": b"a/"}),
             ("folder", {"id": b"a/", "modified": True}),
             ("folder", {"id": b"", "modified": None}),
@@ -343,13 +347,16 @@ async def test_the_list_of_leases_skips_any_number_of_logins_and_rounds_no_id(mo
 
 
 @on_virtual_time
-async def test_a_line_shows_a_bounded_number_of_holders_and_none_of_its_waiters(monkeypatch):
+async def test_a_line_shows_a_bounded_number_of_holders_and_of_waiters(monkeypatch):
     monkeypatch.setattr(lock_and_lease_lists, "SHOWN_MAX", 2)
     async with port() as served:
         await served.node.put(b"a/.lock/1", b"a/.lock/2", b"a/.lock/1", *(b"b/.rwlock/%d.r" % n for n in range(3)))
         first, second = (await served.get("/page/locks")).json["locks"]
         assert [(one["text"], one["modified"]) for one in first["holders"]] == [("a/.lock/1", 4)]
-        assert (len(second["holders"]), second["holding"]) == (2, 3)
+        assert (len(second["holders"]), second["holding"], second["waiters"]) == (2, 3, [])
+        await served.node.put(b"a/.lock/0", b"a/.lock/3")
+        first, _ = (await served.get("/page/locks")).json["locks"]
+        assert ([one["text"] for one in first["waiters"]], first["waiting"]) == (["a/.lock/2", "a/.lock/0"], 3)
 
 
 @on_virtual_time

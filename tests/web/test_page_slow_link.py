@@ -38,7 +38,7 @@ async def buttons(tab: Tab, where: str) -> list[str]:
 @pytest.mark.parametrize(("second", "value"), [("b", "next"), ("b", "first"), ("a", "next")])
 async def test_the_next_save_goes_to_the_key_that_the_form_shows(stage: Stage, second: str, value: str) -> None:
     folder = f"late/{second}-{value}/"
-    async with stage.tab("#keys?key=new", "ana") as tab:
+    async with stage.tab("#keys?new=1", "ana") as tab:
         await tab.replace("#draft input", folder + "a")
         await begin_to_save(tab, "first")
         await tab.replace("#draft input", folder + second)
@@ -53,7 +53,7 @@ async def test_the_next_save_goes_to_the_key_that_the_form_shows(stage: Stage, s
 
 async def test_a_refused_save_is_reported_although_the_form_names_another_key(stage: Stage) -> None:
     await stage.kv.put("late/taken", "theirs")
-    async with stage.tab("#keys?key=new", "ana") as tab:
+    async with stage.tab("#keys?new=1", "ana") as tab:
         await tab.replace("#draft input", "late/taken")
         await begin_to_save(tab, "mine")
         await tab.replace("#draft input", "late/free")
@@ -62,7 +62,7 @@ async def test_a_refused_save_is_reported_although_the_form_names_another_key(st
 
 
 async def test_nothing_offers_to_discard_a_value_that_is_being_saved(stage: Stage) -> None:
-    async with stage.tab("#keys?prefix=late/sent&key=new", "ana") as tab:
+    async with stage.tab("#keys?prefix=late/sent&new=1", "ana") as tab:
         await begin_to_save(tab, "mine")
         assert await buttons(tab, ":is(header, #draft)") == ["Saving …"]
         await finish_saving(tab)
@@ -202,7 +202,7 @@ async def test_force_overwrite_keeps_the_focus_while_it_saves(stage: Stage) -> N
 
 
 async def test_the_form_of_a_new_key_gets_the_focus_after_a_login(stage: Stage) -> None:
-    async with stage.tab("#keys?key=new") as tab:
+    async with stage.tab("#keys?new=1") as tab:
         await log_in(tab, "ana")
         await tab.sees("A new key", "#entry")
         assert await has_focus(tab, "#draft input")

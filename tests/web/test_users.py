@@ -153,7 +153,7 @@ async def test_a_cookie_is_secure_over_tls_and_a_logout_that_fails_says_so(town,
             assert ("Secure" in response.headers["Set-Cookie"].split("; ")) == (scheme == "https")
     monkeypatch.setattr(key_edits, "write", AsyncMock(side_effect=Refusal(protocol.UNAVAILABLE, "no leader")))
     async with visitor.session.post("/page/logout", json={}) as response:
-        assert (response.status, "its cookie is still valid" in await response.text()) == (503, True)
+        assert (await response.json()).items() >= {"user": None, "warning": "no leader"}.items()
     assert not visitor.session.cookie_jar
 
 

@@ -47,6 +47,13 @@ export function confirmed({ title, text, yes, no }) {
   });
 }
 
+// Say what is too important for a notice, which goes away by itself.
+export function inform(title, text) {
+  const close = h("button", { type: "button", onclick: closeDialog }, "Close");
+  const message = () => [h("h2", {}, title), h("p", {}, text), h("p", { class: "actions" }, close)];
+  openDialog({ draw: message, give_up: closeDialog });
+}
+
 // Ask whether to make a change that the node has refused, and throw unless the user confirms. A user who has moved on
 // is not asked, because the question would interrupt typing, or seem to be about another key.
 export async function insist(question, reason, isWaiting) {

@@ -5,16 +5,17 @@ import { confirmed } from "./dialog.js";
 import { h } from "./draw.js";
 import { expiryOf, put } from "./expiry.js";
 import { watchUser } from "./focus.js";
-import { toId, toText } from "./ids.js";
+import { NEW, toId, toText } from "./ids.js";
 import { isJson, jsonError } from "./json.js";
 import { changed, go, model, say } from "./model.js";
 import { ask } from "./node.js";
+import { isChosen, ttlMs, UNCHANGED } from "./ttl.js";
 
-export const NEW = "new";
 const EXCERPT = 60; // characters on each side of an error
 
 // id: the key's, or NEW. name: the name of a new key. user: the author. was: the key when editing began, or as it was
 // last saved. theirs: the key after another user's change made saving fail. conflicts: how often that happened.
+// ttl: the choice of `ttl.js`.
 const drafts = new Set();
 
 export function draftOf(id) {
@@ -33,7 +34,8 @@ export function add(start) {
 
 function begin(id, name, was) {
   const value = was.exists ? was.value_text : "";
-  drafts.add({ id, name, user: model.user, was, value, theirs: null, conflicts: 0, isSaving: false, complaint: null });
+  const saving = { theirs: null, conflicts: 0, isSaving: false, complaint: null };
+  drafts.add({ id, name, user: model.user, was, value, ttl: UNCHANGED, ...saving });
   changed();
 }
 
@@ -61,8 +63,8 @@ export function unsaved(isMine = true) {
   return [...drafts].filter((draft) => isTyped(draft) && (!isMine || draft.user === model.user));
 }
 
-function isTyped({ name, value, was }) {
-  return value !== (was.exists ? was.value_text : "") || name !== (was.name ?? "");
+export function isTyped({ name, value, ttl, was }) {
+  return value !== (was.exists ? was.value_text : "") || name !== (was.name ?? "") || isChosen(ttl);
 }
 
 // An unchanged form is not kept as a draft, so the next one starts from the current value.
@@ -87,16 +89,20 @@ export function conflictOf(draft) {
 // Save the draft if the key is unchanged, or in any case if isForced.
 export async function save(draft, isForced = false) {
   if (draft.isSaving) return;
-  const { value } = draft;
+  const { value, ttl } = draft;
   const id = keyOf(draft);
   const seen = conflictOf(draft) ?? baseOf(draft);
+  const ttl_ms = ttlMs(ttl, seen);
+  if (Number.isNaN(ttl_ms)) {
+    model.focus = "#draft [name=amount]";
+    return type(draft, { complaint: "Not saved: the TTL must be a number above 0, such as 30 or 1.5." });
+  }
   if (!(await acceptsJson(seen.exists ? seen : baseOf(draft), value))) return;
   const isWaiting = watchUser();
   type(draft, { isSaving: true, complaint: null });
   try {
-    const stored = await write(id, value, seen, isForced);
-    const isSaved = stored.exists && stored.value_text === value; // also by an earlier save whose answer was lost
-    if (isSaved) await finish(draft, stored);
+    const { stored, isSaved } = await write({ id, value, ttl_ms }, seen, isForced);
+    if (isSaved) await finish(draft, stored, ttl);
     else noteConflict(draft, stored);
     if (isWaiting()) model.focus = isSaved ? "#edit" : "#conflict";
   } catch (error) {
@@ -107,17 +113,22 @@ export async function save(draft, isForced = false) {
 }
 
 // Return what the key holds afterwards: the value, or another user's change that has prevented the write.
-async function write(id, value, seen, isForced) {
+async function write(request, seen, isForced) {
+  const { id, value, ttl_ms } = request;
   try {
-    const { revision } = await put({ id, value, modified: isForced ? null : seen.exists ? seen.modified : 0 }, seen);
-    return { id, value_text: value, exists: true, modified: revision, ...expiryOf(seen) };
+    const { revision } = await put({ ...request, modified: isForced ? null : seen.exists ? seen.modified : 0 }, seen);
+    const expiry = ttl_ms === null ? expiryOf(seen) : { expiry: ttl_ms ? "TTL" : null };
+    return { stored: { id, value_text: value, exists: true, modified: revision, ...expiry }, isSaved: true };
   } catch (error) {
     if (error.status !== 409) throw error;
   }
   const theirs = await ask(`key?id=${id}`).catch((error) => {
     throw new Error(`Not saved: the key has changed, and its new value could not be read. ${error.message}`);
   });
-  return { ...theirs, ...expiryOf(theirs, seen) }; // a key that has expired no longer says that it had a TTL
+  // An earlier save whose answer was lost may have written the value. Whether it has set a TTL cannot be told.
+  const isSaved = theirs.exists && theirs.value_text === value && (ttl_ms === null || (!ttl_ms && !theirs.expiry));
+  const expiry = isSaved ? expiryOf(theirs) : expiryOf(theirs, seen); // an expired key no longer says that it had a TTL
+  return { stored: { ...theirs, ...expiry }, isSaved };
 }
 
 // Ask before valid JSON is replaced with something else. Return whether to save.
@@ -142,9 +153,9 @@ function showError(text, { at, expected }) {
 }
 
 // Close the form. If the user has kept typing, it stays as it is instead.
-async function finish(draft, saved) {
+async function finish(draft, saved, ttl) {
   await showChange(saved.modified);
-  if (keyOf(draft) === saved.id && draft.value === saved.value_text) {
+  if (keyOf(draft) === saved.id && draft.value === saved.value_text && draft.ttl === ttl) {
     discard(draft);
     if (draft.id === NEW && model.place.key === NEW) go({ ...model.place, key: saved.id });
     return;

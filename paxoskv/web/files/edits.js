@@ -8,7 +8,9 @@ import { watchUser } from "./focus.js";
 import { bytes, many } from "./format.js";
 import { toText } from "./ids.js";
 import { model, say } from "./model.js";
-import { send } from "./node.js";
+import { ask, send } from "./node.js";
+
+const LOCKS_NAMED = 3;
 
 // A text field turns every line ending into "\n". That can be undone only if all of them were the same.
 export function isEditable({ exists, value_text: text }) {
@@ -26,9 +28,26 @@ export async function remove(entry) {
 
 // Delete all keys with a prefix. total, revision: of the list that the user sees.
 export async function removeFolder(id, { total, revision }) {
-  const text = [h("bdi", {}, toText(id)), ` will be deleted, with all its subfolders: ${many(total, "key")}.`];
+  const isWaiting = watchUser();
+  const what = [h("bdi", {}, toText(id)), ` will be deleted, with all its subfolders: ${many(total, "key")}.`];
+  const text = [what, await locksIn(id)];
+  if (!isWaiting() || model.dialog) return;
   if (!(await confirmed({ title: "Delete this folder?", text, yes: "Delete", no: "Cancel" }))) return;
   if (await change("folder", { id, modified: revision })) say("The folder was deleted");
+}
+
+// A warning about the locks that deleting a folder would end, or null if it has none.
+async function locksIn(id) {
+  const warning = (...text) => h("strong", { class: "held" }, text);
+  try {
+    const { locks, next } = await ask(`locks?prefix=${id}`);
+    if (locks.length === 0) return null;
+    const names = locks.slice(0, LOCKS_NAMED).map((lock, at) => [at > 0 && ", ", `the ${lock.kind} `, bytes(lock.name)]);
+    const more = (next || locks.length > LOCKS_NAMED) && " and more";
+    return warning("This ends what clients hold now: ", names, more, ". They may still be working.");
+  } catch (error) {
+    return warning(`This ends any lock in it, and the page could not look for those. ${error.message}`);
+  }
 }
 
 // Take a lock away from one holder by deleting its key. A successor has another key or revision, and is never hit.
@@ -44,6 +63,8 @@ export async function unlock(lock, { id, modified }, who) {
 }
 
 export async function restore(entry, version) {
+  const text = ["The old version will replace the value that ", bytes(entry.key), " has now."];
+  if (entry.exists && !(await confirmed({ title: "Restore this version?", text, yes: "Restore", no: "Cancel" }))) return;
   const write = (request) => put(request, expiryOf(version, entry));
   if (await changeKey(entry, { restore: version.revision }, write)) say("The old version was restored");
 }
@@ -69,12 +90,13 @@ async function change(kind, request, write = (sent) => send(kind, sent)) {
 }
 
 async function again(error, kind, request, write, isWaiting) {
+  if (error.status !== 409) throw error;
+  const locks = kind === "folder" && (await locksIn(request.id));
   const question = {
     title: `This ${kind} has changed`,
-    text: "It is no longer as you saw it. If you continue, that change will be lost.",
+    text: ["It is no longer as you saw it. If you continue, that change will be lost.", locks],
     yes: "Continue",
   };
-  if (error.status !== 409) throw error;
   await insist(question, `the ${kind} is no longer as you saw it`, isWaiting);
   return write({ ...request, modified: null });
 }

@@ -3,13 +3,13 @@
 import { answerTo } from "./answers.js";
 import { copy } from "./copy.js";
 import { h } from "./draw.js";
-import { draftOf, edit, NEW } from "./drafts.js";
+import { draftOf, edit } from "./drafts.js";
 import { isEditable, remove } from "./edits.js";
 import { expiryOf } from "./expiry.js";
 import { ago, bytes, count, duration, leaseEnd, many, pending, size } from "./format.js";
 import { showForm } from "./form.js";
 import { historyQuestions, lastVersion, showHistory } from "./history.js";
-import { toText } from "./ids.js";
+import { NEW, toText } from "./ids.js";
 import { formatted } from "./json.js";
 import { showHowToAllow, who } from "./login.js";
 import { changed, model } from "./model.js";

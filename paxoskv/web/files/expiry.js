@@ -1,4 +1,5 @@
-// A write keeps the TTL or lease that its key has now. If that is gone, the user decides whether to write without it.
+// A write without a choice of a TTL keeps the TTL or lease that its key has now. If that is gone, the user decides
+// whether to write without it.
 
 import { insist } from "./dialog.js";
 import { watchUser } from "./focus.js";
@@ -17,6 +18,7 @@ export function expiryOf(...versions) {
 
 // Set or restore a key, given the result of `expiryOf`. Throws as `send` does, and if the user cancels.
 export async function put(request, { expiry, is_holder }) {
+  if (Number.isFinite(request.ttl_ms)) return send("key", request);
   const isWaiting = watchUser();
   try {
     return await send("key", { ...request, must_expire: Boolean(expiry || (is_holder && !request.modified)) });

@@ -1,12 +1,15 @@
 // The form for a key: what is typed goes into its draft at once.
 
+import { confirmed } from "./dialog.js";
 import { showDifference } from "./difference.js";
 import { h } from "./draw.js";
-import { baseOf, conflictOf, discard, NEW, save, type } from "./drafts.js";
+import { baseOf, conflictOf, discard, isTyped, save, type } from "./drafts.js";
 import { HOLDER } from "./expiry.js";
 import { bytes, prose } from "./format.js";
+import { NEW } from "./ids.js";
 import { formatted, isJson } from "./json.js";
 import { go, model } from "./model.js";
+import { showTtl } from "./ttl.js";
 
 const PLAIN = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 const EDITABLE_BYTES = 64 << 10; // VALUE_BYTES_SHOWN in entry_encoding.py
@@ -26,6 +29,7 @@ export function showForm(draft, entry = null) {
     draft.id === NEW && nameField(draft),
     theirs && h("div", { id: "conflict", key: "conflict", tabindex: "-1" }, conflict(draft, theirs)),
     valueField(draft),
+    showTtl(draft.ttl, theirs ?? baseOf(draft), (ttl) => type(draft, { ttl })),
     hasMoved && h("p", { key: "moved", class: "quiet", role: "status" }, MOVED),
     h("p", { class: "complaint", role: "alert" }, prose(draft.complaint)),
     actions(draft, theirs),
@@ -69,7 +73,11 @@ function actions(draft, theirs) {
   );
 }
 
-function cancel(draft) {
+// After a conflict, the button itself says that it discards the edit.
+async function cancel(draft) {
+  const text = "What you have typed is not saved, and will be lost.";
+  const question = { title: "Discard your edit?", text, yes: "Discard", no: "Keep editing" };
+  if (isTyped(draft) && !conflictOf(draft) && !(await confirmed(question))) return;
   if (draft.id === NEW) go({ ...model.place, key: null });
   model.focus = draft.id === NEW ? "#new" : "#edit";
   discard(draft);
@@ -91,6 +99,8 @@ function conflict(draft, theirs) {
     const loss = theirs.expiry ? ` as a permanent key, without its ${theirs.expiry}` : "";
     return note("the key does not exist any more. ", theirs.is_holder ? HOLDER : `Save again to recreate it${loss}.`);
   }
+  if (theirs.value_text === draft.value)
+    return note("the key was written meanwhile. It has your value, but perhaps not the expiry that you have chosen.");
   const value = h("pre", { class: "theirs" }, bytes(theirs.value));
   if (!was.exists)
     return [note("a key with this name already exists, with the value below.", id === NEW && " Choose another name."), value];

@@ -4,7 +4,7 @@ import { h } from "./draw.js";
 import { toText } from "./ids.js";
 
 const TAIL = 12;
-const UNITS_S = { day: 86400, hour: 3600, minute: 60, second: 1 };
+export const UNITS_S = { day: 86400, hour: 3600, minute: 60, second: 1 };
 
 // A value from the node: strings, alternately plain and escaped. <bdi> isolates its text direction.
 export function bytes(parts, attributes = {}) {

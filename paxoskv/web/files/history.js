@@ -64,8 +64,10 @@ function version(place, entry, change, nowS) {
 function opened(place, entry, change) {
   const isAgainstNow = place.against === NOW;
   const then = answerTo(versionQuestion(place, change.revision)).data;
-  const known = isAgainstNow ? entry : !before(place) && { exists: false };
-  const other = known ? { data: known } : answerTo(versionQuestion(place, before(place)));
+  const previous = answerTo(versionQuestion(place, before(place)));
+  const isFirst = !before(place) || (change.version === 1 && previous.error?.status === GONE);
+  const known = isAgainstNow ? entry : isFirst && { exists: false };
+  const other = known ? { data: known } : previous;
   const compare = (label, against) =>
     h("a", { href: address({ ...place, against }), "aria-current": place.against === against && "true" }, label);
   const isPresent = entry.exists && entry.modified === change.revision;

@@ -9,6 +9,7 @@ import { say } from "./model.js";
 import { send } from "./node.js";
 import { paged } from "./paging.js";
 import { query } from "./place.js";
+import { showNone, showScope } from "./scope.js";
 import { searchFor } from "./search.js";
 
 const COLORS = { failed: "error", hung: "error", overdue: "error", paused: "warning" };
@@ -46,13 +47,14 @@ export function showJobs(place) {
   return [
     h("h1", {}, "Jobs"),
     h("p", { class: "quiet" }, "When each periodic job runs, and how it last ended."),
+    showScope(place),
     mayRead() ? searchFor(place, "Search the names of jobs") : showLoginFirst(),
-    mayRead() && paged(place, "after", data?.next, data ? listed(data) : pending(error)),
+    mayRead() && paged(place, "after", data?.next, data ? listed(place, data) : pending(error)),
   ];
 }
 
-function listed({ jobs, now_s }) {
-  if (jobs.length === 0) return h("p", { class: "quiet", role: "status" }, "No job was found.");
+function listed(place, { jobs, now_s }) {
+  if (jobs.length === 0) return showNone("job", place);
   return [
     showReadOnly("You cannot manage these jobs"),
     h("ul", { class: "holders" }, jobs.map((job) => showJob(job, now_s))),
@@ -63,14 +65,16 @@ function showJob(job, nowS) {
   const { id, schedule, state, error, next_s, is_paused } = job;
   const line = (...parts) => h("p", { class: "quiet" }, h("bdi", {}, parts));
   const took = (run) => (run === job.attempt ? "" : `, took ${duration(run.duration_s)}`);
-  const showRun = (label, run) => run && line(label, ago(run.started_s, nowS), took(run), ", on ", process(run));
+  const why = (run) => run.error && [": ", h("bdi", { class: "reason" }, run.error)];
+  const showRun = (label, run) =>
+    run && line(label, ago(run.started_s, nowS), took(run), ", on ", process(run), why(run));
   const button = (label) => h("button", { type: "button", onclick: () => act(job, label) }, label);
   const mark = h("span", { class: `state ${COLORS[state] ?? ""}` }, state);
   const next = next_s && (next_s > nowS ? `, next run in ${duration(next_s - nowS)}` : [", due ", ago(next_s, nowS)]);
   return h(
     "li",
     { key: `${id} ${schedule}` },
-    h("p", { class: "what" }, h("b", {}, name(job.name)), mark, error && h("bdi", {}, error)),
+    h("p", { class: "what" }, h("b", {}, name(job.name)), mark, error !== job.last_failure?.error && error && h("bdi", {}, error)),
     line(scheduleInWords(schedule), next || null),
     showRun("This run began ", job.attempt),
     showRun("Last succeeded ", job.last_success),

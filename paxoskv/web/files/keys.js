@@ -2,12 +2,13 @@
 
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
-import { NEW, unsaved } from "./drafts.js";
+import { unsaved } from "./drafts.js";
 import { removeFolder } from "./edits.js";
 import { entryQuestions, showEntry } from "./entry.js";
 import { ago, below, bytes, many, name, pending, size } from "./format.js";
-import { toId, toText } from "./ids.js";
+import { NEW, toId, toText } from "./ids.js";
 import { mayRead, showLoginFirst, showReadOnly, who } from "./login.js";
+import { showLimit } from "./scope.js";
 import { searchFor } from "./search.js";
 import { paged } from "./paging.js";
 import { address, query } from "./place.js";
@@ -29,6 +30,7 @@ export function showKeys(place) {
   return [
     h("div", { class: "title" }, h("h1", {}, "Keys"), order(place), adding(place)),
     showReadOnly(),
+    showLimit(),
     folders(place),
     h(
       "div",
@@ -36,7 +38,7 @@ export function showKeys(place) {
       h(
         "div",
         { class: "list" },
-        !place.order && searchFor(place, "Search the names of keys"),
+        !place.order && searchFor(place, place.prefix ? "Search the names in this folder" : "Search the names of keys"),
         typed(place),
         list(place),
       ),
@@ -180,13 +182,20 @@ function keyRow(place, one, key, timeS, nowS, mark) {
   );
 }
 
-function told({ text, order, after }, { rows, changes, next, total, is_partial, bytes: sizeBytes }) {
+function searched({ view, prefix, text, key }) {
+  const everywhere = h("a", { href: address({ view, text, key }) }, "Search all keys");
+  return prefix && [" Only ", h("bdi", {}, toText(prefix) ?? "this folder"), " was searched. ", everywhere];
+}
+
+function told(place, { rows, changes, next, total, is_partial, bytes: sizeBytes }) {
+  const { text, order, after } = place;
   if (order === SIZE && is_partial)
     return `The node's time was up after the first ${many(total, "key")}, which have ${size(sizeBytes)}. To measure all, run paxoskv ls --by-size.`;
   if (order === SIZE && rows.length) return `${size(sizeBytes)} in ${many(total, "key")}, as the quota counts them`;
   if (order === LATEST)
     return changes.length ? "The latest changes that the history still has." : "The history has no changes here.";
   const more = is_partial ? " so far" : next ? " on this page" : "";
-  if (text) return rows.length || is_partial ? `${many(rows.length, "key")} found${more}` : "No name contains this.";
+  const none = `No ${after ? "further " : ""}name contains this.`;
+  if (text) return [rows.length || is_partial ? `${many(rows.length, "key")} found${more}.` : none, searched(place)];
   return rows.length ? `${many(total, "key")} in all` : after ? "There are no more keys." : "There are no keys here.";
 }

@@ -1,14 +1,17 @@
 // The current user and the login form. The login is a cookie for all nodes, which scripts cannot read.
 
 import { answerTo, forgetAnswers, tell } from "./answers.js";
-import { confirmed, closeDialog, openDialog } from "./dialog.js";
+import { confirmed, closeDialog, inform, openDialog } from "./dialog.js";
 import { h } from "./draw.js";
 import { adoptDrafts, discard, isSavingAny, unsaved } from "./drafts.js";
 import { prose } from "./format.js";
-import { changed, model } from "./model.js";
+import { changed, model, say } from "./model.js";
 import { send } from "./node.js";
 
 const NOBODY = { user: null, starts: [] };
+const COOKIE_REMAINS =
+  "A copy of its cookie may stay valid until the login expires or your password is changed, " +
+  "because the cluster has not confirmed the logout";
 
 export function who() {
   return answerTo("who").data ?? NOBODY;
@@ -95,9 +98,9 @@ async function logOut() {
     const told = await send("logout", {});
     lost.forEach(discard);
     tell("who", told);
+    if (told.warning) inform("This browser is logged out", prose(`${COOKIE_REMAINS} (${told.warning}).`));
   } catch (error) {
-    model.notice = `You are still logged in: ${error.message}`;
-    changed();
+    say(`The logout has failed: ${error.message}`);
   }
 }
 

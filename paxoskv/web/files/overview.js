@@ -5,7 +5,7 @@ import { chart } from "./chart.js";
 import { h } from "./draw.js";
 import { count, duration, prose, size } from "./format.js";
 import { address } from "./place.js";
-import { leader, silentS } from "./state.js";
+import { leader, showLeaderFor, silentS } from "./state.js";
 
 const milliseconds = (value) => `${count(value)} ms`;
 
@@ -30,7 +30,7 @@ export function showOverview() {
       data.members.map((member) => memberRow(member, data)),
     ),
     h("h2", {}, "The last few minutes"),
-    elsewhere(data),
+    showLeaderFor("charts", "overview"),
     h("div", { id: "charts", class: "charts" }, curves(data.recent)),
     h(
       "details",
@@ -79,20 +79,6 @@ function memberRow(member, found) {
       fact("journal", member.journal_bytes, size),
       fact("up", member.uptime_s, duration),
     ),
-  );
-}
-
-// Only the leader knows the latencies, because it gets all writes and most reads.
-function elsewhere({ node, members }) {
-  const leader = members.find((member) => member.role === "leader");
-  if (!leader || leader.node === node) return null;
-  const name = `node ${leader.node}`;
-  return h(
-    "p",
-    { class: "quiet" },
-    `These charts are for node ${node}. Most requests go to `,
-    leader.http ? h("a", { href: leader.http }, name) : name,
-    ".",
   );
 }
 

@@ -1,12 +1,13 @@
 // The main module. The URL decides which requests are sent, and the page is drawn from the model.
 
 import { answerTo, follow } from "./answers.js";
+import { clientsQuestions, showClients } from "./clients.js";
 import { drawDialog } from "./dialog.js";
 import { draw, h } from "./draw.js";
-import { add, draftOf, dropUntyped, NEW } from "./drafts.js";
+import { add, draftOf, dropUntyped } from "./drafts.js";
 import { drawWithFocus, noticeMove } from "./focus.js";
 import { prose } from "./format.js";
-import { toText } from "./ids.js";
+import { NEW, toText } from "./ids.js";
 import { jobsQuestions, showJobs } from "./jobs.js";
 import { keysQuestions, showKeys } from "./keys.js";
 import { leasesQuestions, showLeases } from "./leases.js";
@@ -29,6 +30,7 @@ const VIEWS = {
   jobs: { title: "Jobs", questions: jobsQuestions, show: showJobs },
   queues: { title: "Queues", questions: queuesQuestions, show: showQueues },
   leases: { title: "Leases", questions: leasesQuestions, show: showLeases },
+  clients: { title: "Clients", questions: clientsQuestions, show: showClients },
 };
 const part = (id) => document.getElementById(id);
 

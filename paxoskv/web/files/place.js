@@ -1,32 +1,39 @@
 // The URL alone decides what is shown, so the back button and shared links work.
 //
-//   view      overview, keys, locks, jobs, queues or leases
-//   prefix    how the keys begin, as an id; in the address it is text where it can be
+//   view      overview, keys, locks, jobs, queues, leases or clients
+//   prefix    how the keys begin
 //   text      what their names contain
 //   after     where this page of a long list begins
 //   order     "latest": by their last change; "size": the largest first
-//   key       the one that is open; "new" for one to be made
+//   key       the one that is open; NEW for one to be made, which the address calls `new=1`
 //   before    where this page of its history begins
 //   version   a revision: what changed then is shown; against "now", compared with what the key holds now
+//
+// A place has `prefix` and `key` as ids. The address has them as text, so that people can read and type them. Only
+// what is no text is an id there, in `prefix-id` or `key-id`.
 
-import { toId, toText } from "./ids.js";
+import { checkedId, NEW, toId, toText } from "./ids.js";
 
-const PARTS = ["text", "after", "order", "key", "before", "version", "against"];
-const VIEWS = ["overview", "keys", "locks", "jobs", "queues", "leases"];
+const PARTS = ["text", "after", "order", "before", "version", "against"];
+const VIEWS = ["overview", "keys", "locks", "jobs", "queues", "leases", "clients"];
 
 export function placeIn(hash) {
-  const [view, query] = hash.replace(/^#/, "").split(/\?(.*)/s);
-  const said = new URLSearchParams(query);
+  const [view, query = ""] = hash.replace(/^#/, "").split(/\?(.*)/s);
+  const said = new URLSearchParams(query.replaceAll("+", "%2B")); // a typed plus is part of the name, and no space
   const parts = PARTS.filter((part) => said.get(part)).map((part) => [part, said.get(part)]);
-  const prefix = said.get("prefix-id") ?? toId(said.get("prefix") ?? "");
-  return { view: VIEWS.includes(view) ? view : "overview", prefix, ...Object.fromEntries(parts) };
+  const id = (part) => checkedId(said.get(`${part}-id`) ?? "") || toId(said.get(part) ?? "");
+  const key = said.has("new") ? NEW : id("key") || undefined;
+  return { view: VIEWS.includes(view) ? view : "overview", prefix: id("prefix"), key, ...Object.fromEntries(parts) };
 }
 
-export function address({ view, prefix = "", ...rest }) {
-  const text = toText(prefix);
-  const start = text === null ? { "prefix-id": prefix } : { prefix: text };
-  const said = query({ ...start, ...Object.fromEntries(PARTS.map((part) => [part, rest[part]])) });
-  return `#${view}${said}`;
+export function address({ view, prefix, key, ...rest }) {
+  const named = (part, id) => id && (toText(id) === null ? { [`${part}-id`]: id } : { [part]: toText(id) });
+  const said = query({
+    ...named("prefix", prefix),
+    ...(key === NEW ? { new: 1 } : named("key", key)),
+    ...Object.fromEntries(PARTS.map((part) => [part, rest[part]])),
+  });
+  return `#${view}${said.replaceAll("+", "%20").replaceAll("%2F", "/")}`;
 }
 
 // "?a=1&b=2" of what is neither empty nor missing.

@@ -6,6 +6,7 @@ import { count, duration, name, pending, prose } from "./format.js";
 import { mayRead, showLoginFirst } from "./login.js";
 import { paged } from "./paging.js";
 import { query } from "./place.js";
+import { showNone, showScope } from "./scope.js";
 import { searchFor } from "./search.js";
 
 const COLUMNS = ["Queue", "Waiting", "Ready", "Claimed", "Retrying", "Parked", "Oldest ready"];
@@ -18,18 +19,19 @@ export function showQueues(place) {
   return [
     h("h1", {}, "Queues"),
     h("p", { class: "quiet" }, prose("The items of each queue. `paxoskv queues` lists and changes them.")),
+    showScope(place),
     mayRead() ? searchFor(place, "Search the names of queues") : showLoginFirst(),
-    mayRead() && paged(place, "after", data?.next, data ? listed(data) : pending(error)),
+    mayRead() && paged(place, "after", data?.next, data ? listed(place, data) : pending(error)),
   ];
 }
 
 // A narrow window scrolls the table by itself, so it has to take the focus.
-function listed({ queues }) {
-  if (queues.length === 0) return h("p", { class: "quiet", role: "status" }, "No queue was found.");
+function listed(place, { queues }) {
+  if (queues.length === 0) return showNone("queue", place);
   const heading = h("tr", {}, COLUMNS.map((title) => h("th", { scope: "col" }, title)));
   return h(
     "div",
-    { class: "queues", role: "region", "aria-label": "Queues", tabindex: "0" },
+    { class: "table queues", role: "region", "aria-label": "Queues", tabindex: "0" },
     h("table", {}, h("thead", {}, heading), h("tbody", {}, queues.map(showQueue))),
   );
 }

@@ -43,6 +43,16 @@ export function showState() {
   );
 }
 
+// Point to the leader, which gets all writes and most reads. what: that which a view shows of this node alone.
+export function showLeaderFor(what, view) {
+  const { data } = answerTo("overview");
+  const leading = data?.members.find(({ role }) => role === "leader");
+  if (!leading || leading.node === data.node) return null;
+  const name = `node ${leading.node}`;
+  const link = leading.http ? h("a", { href: `${leading.http}${address({ view })}` }, name) : name;
+  return h("p", { class: "quiet" }, `These ${what} are for node ${data.node}. Most requests go to `, link, ".");
+}
+
 export function showTrouble() {
   const text = trouble();
   return text && h("p", { class: "note" }, text, silentS() > 0 && otherNodes());
