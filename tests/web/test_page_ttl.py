@@ -71,6 +71,18 @@ async def test_a_new_ttl_is_not_taken_for_saved_because_the_value_is_the_same(st
         assert await saved_hours(stage, tab, "chosen/raced") == 2
 
 
+async def test_a_key_that_has_expired_meanwhile_comes_back_with_the_chosen_ttl(stage: Stage) -> None:
+    await stage.kv.put("chosen/gone", "old", ttl_s=600)
+    async with stage.tab(place_of("chosen/gone"), "ana") as tab:
+        await tab.click("#edit")
+        await stage.kv.delete("chosen/gone")
+        await tab.click("#draft .main")
+        await tab.sees("as a permanent key", "#conflict")
+        await choose_hours(tab, "2")
+        await tab.sees("Save again to recreate it.", "#conflict")
+        assert await saved_hours(stage, tab, "chosen/gone") == 2
+
+
 async def test_a_key_leaves_its_lease_with_a_warning_and_a_holder_never(stage: Stage) -> None:
     await stage.kv.put("chosen/leased", "", lease=(await stage.kv.grant(600)).lease)
     async with stage.tab(place_of("chosen/leased"), "ana") as tab, paxoskv.Lock(stage.kv, "chosen/held", ttl_s=600):

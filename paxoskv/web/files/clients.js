@@ -7,7 +7,9 @@ import { mayRead, showLoginFirst, who } from "./login.js";
 import { showLeaderFor } from "./state.js";
 
 const COLUMNS = ["Client", "Requests/s", "In/s", "Out/s", "Connections", "Watches", "Mostly"];
-const ABOUT = "The programs that use this node, the busiest first. `paxoskv clients list` adds up all nodes.";
+const ABOUT =
+  "The programs that use this node, the busiest first, from a short count every few seconds. " +
+  "`paxoskv clients list` adds up all nodes.";
 
 // The node would write each refusal into its audit log, so the page does not ask in vain.
 function mayList() {

@@ -9,7 +9,7 @@ import { bytes, prose } from "./format.js";
 import { NEW } from "./ids.js";
 import { formatted, isJson } from "./json.js";
 import { go, model } from "./model.js";
-import { showTtl } from "./ttl.js";
+import { isChosen, showTtl } from "./ttl.js";
 
 const PLAIN = { autocomplete: "off", autocapitalize: "off", spellcheck: "false" };
 const EDITABLE_BYTES = 64 << 10; // VALUE_BYTES_SHOWN in entry_encoding.py
@@ -96,7 +96,7 @@ function conflict(draft, theirs) {
   const was = baseOf(draft);
   const note = (...text) => h("p", { class: "note", role: "alert" }, "Not saved: ", text);
   if (!theirs.exists) {
-    const loss = theirs.expiry ? ` as a permanent key, without its ${theirs.expiry}` : "";
+    const loss = theirs.expiry && !isChosen(draft.ttl) ? ` as a permanent key, without its ${theirs.expiry}` : "";
     return note("the key does not exist any more. ", theirs.is_holder ? HOLDER : `Save again to recreate it${loss}.`);
   }
   if (theirs.value_text === draft.value)

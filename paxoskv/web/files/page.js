@@ -86,7 +86,7 @@ function focusAfter(before, { key, prefix }) {
 
 function press(event) {
   const { place } = model;
-  const isTyping = event.target.closest("input, textarea, dialog");
+  const isTyping = event.target.closest("input, textarea, select, dialog");
   if (event.key === "Escape" && place.key && !event.target.closest("form.edit, dialog"))
     location.hash = address({ ...place, key: null, version: null, before: null });
   if (event.key === "/" && !isTyping && part("search")) {
