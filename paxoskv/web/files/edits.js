@@ -42,9 +42,9 @@ async function locksIn(id) {
   try {
     const { locks, next } = await ask(`locks?prefix=${id}`);
     if (locks.length === 0) return null;
-    const names = locks.slice(0, LOCKS_NAMED).map((lock, at) => [at > 0 && ", ", `the ${lock.kind} `, bytes(lock.name)]);
+    const held = locks.slice(0, LOCKS_NAMED).map(({ kind, name }, at) => [at > 0 && ", ", `the ${kind} `, bytes(name)]);
     const more = (next || locks.length > LOCKS_NAMED) && " and more";
-    return warning("This ends what clients hold now: ", names, more, ". They may still be working.");
+    return warning("This ends what clients hold now: ", held, more, ". They may still be working.");
   } catch (error) {
     return warning(`This ends any lock in it, and the page could not look for those. ${error.message}`);
   }
@@ -64,7 +64,8 @@ export async function unlock(lock, { id, modified }, who) {
 
 export async function restore(entry, version) {
   const text = ["The old version will replace the value that ", bytes(entry.key), " has now."];
-  if (entry.exists && !(await confirmed({ title: "Restore this version?", text, yes: "Restore", no: "Cancel" }))) return;
+  const question = { title: "Restore this version?", text, yes: "Restore", no: "Cancel" };
+  if (entry.exists && !(await confirmed(question))) return;
   const write = (request) => put(request, expiryOf(version, entry));
   if (await changeKey(entry, { restore: version.revision }, write)) say("The old version was restored");
 }
