@@ -177,7 +177,7 @@ STATE_NAMES = ("machine", "_machine", "state", "_state")
 COUNTERS = {"revision", "applied_slot", "compacted_revision", "keys", "leases", "usage", "features", "rights"}
 """What a port may read of the state. Keys and leases come from `NodeApi.reader`, which checks the permissions."""
 OF_THE_STORE = ("paxoskv.kv.state_machine", "paxoskv.kv.state.machine_state", "paxoskv.kv.state.store")
-OF_A_READ = {"node", "listing", "view", "readable", "now_s", "is_late", "time_s"}
+OF_A_READ = {"node", "listing", "view", "readable", "now_s", "is_late", "is_out_of_time", "time_s"}
 """The attributes of the page's `State`, which is not that of the node."""
 
 
