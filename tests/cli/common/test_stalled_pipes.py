@@ -93,6 +93,18 @@ async def test_one_sigint_ends_a_command_whose_error_waits_for_its_reader(spawn:
     assert (await ending(process))[0] == 130
 
 
+async def test_one_sigint_ends_a_command_outside_a_loop_whose_error_output_is_full(
+    spawn: Spawn, pipe: int, tmp_path: Path
+) -> None:
+    while has_room(pipe):
+        os.write(pipe, bytes(select.PIPE_BUF))
+    os.mkfifo(script := tmp_path / "script")
+    process = await spawn("txn", str(script), stderr=pipe)
+    with await asyncio.to_thread(script.open, "wb"):  # This returns when the command has opened it too.
+        process.send_signal(signal.SIGINT)
+        assert (await ending(process))[0] == 130
+
+
 async def test_an_export_that_sigint_has_cut_cannot_be_imported(shell: Shell, spawn: Spawn) -> None:
     shell.seed({b"k%d" % number: b"v" * 1000 for number in range(200)})
     reader, writer = os.pipe()
