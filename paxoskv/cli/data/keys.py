@@ -52,7 +52,7 @@ _ttl = click.option("--ttl", "ttl_s", type=Seconds(min=0, min_open=True), help="
 @click.option("--keep-lease", is_flag=True, help="Keep KEY's current lease or TTL.")
 @click.option("--if-absent", is_flag=True, help="Write only if KEY does not exist, else exit with code 1.")
 @click.option("--if-present", is_flag=True, help="Write only if KEY exists, else exit with code 1.")
-@click.option("--previous", is_flag=True, help="Print the previous value.")
+@click.option("--previous", is_flag=True, help="Print the value that was there, even if --if-absent keeps it.")
 @raw_option
 @base64_option
 @client_options()
@@ -91,7 +91,7 @@ def put_command(
     result = perform(client, lambda kv: kv.put(name, data, lease=lease, ttl_s=ttl_s, **flags))
     if client.as_json:
         print_document(_put_document(result, is_detailed=previous or if_absent or if_present))
-    elif result.written:
+    else:
         _print_put(result, previous, is_raw)
     if not result.written:  # --if-absent or --if-present was not met.
         found = "does not exist" if result.previous is None else "exists"
@@ -353,14 +353,15 @@ def _put_document(result: PutResult, is_detailed: bool) -> dict[str, Any]:
 
 
 def _print_put(result: PutResult, previous: bool, is_raw: bool) -> None:
-    """Print the revision of a put that has succeeded.
+    """Print the revision of a put, if it has succeeded.
 
-    With --previous, print only the old value, so that a script can capture it, or nothing if the key was new.
+    With --previous, print only the value that the put has found, so that a script can capture it. That includes the
+    value which has made --if-absent fail.
     """
-    if not previous:
-        click.echo(f"ok, revision {result.revision}")
-    elif result.previous is not None:
+    if previous and result.previous is not None:
         print_value(result.previous.value, is_raw)
+    elif result.written and not previous:
+        click.echo(f"ok, revision {result.revision}")
 
 
 def _get_document(key: bytes, result: GetResult | Event, encoded: bool, default: bytes | None) -> dict[str, Any]:

@@ -281,6 +281,12 @@ async def test_a_put_with_a_condition_says_what_is_there(shell: Shell) -> None:
     assert shell.value(b"k") == b"3"
 
 
+async def test_a_put_that_loses_prints_the_value_of_the_winner(shell: Shell) -> None:
+    flags = [("--previous",), ("--previous",), ("--previous", "--raw"), ()]
+    outcomes = [await shell("put", "k", str(number), "--if-absent", *more) for number, more in enumerate(flags)]
+    assert [(one.code, one.out) for one in outcomes] == [(0, b""), (1, b"0\n"), (1, b"0"), (1, b"")]
+
+
 async def test_a_put_gives_back_what_it_replaces(shell: Shell) -> None:
     first = await shell("put", "k", "1", "--previous", "-o", "json")
     assert (first.document["written"], first.document["previous"]) == (True, None)
