@@ -9,10 +9,16 @@ import sys
 from itertools import groupby
 from typing import LiteralString
 
+from paxoskv.internal.systems import IS_WINDOWS
+
 Word = str | bytes | int | float | os.PathLike[str]
 
 _CODEC = sys.getfilesystemencoding(), "surrogateescape"
 """That of `os.fsdecode` on Unix. On Windows, that function refuses a key that is not UTF-8."""
+_PLAIN_ON_WINDOWS = re.compile(r"[\w+=:./-]+", re.ASCII)
+_UNSAFE_ON_WINDOWS = re.compile(r"[\u201c-\u201e]|\$(?=[({])|%(?=\w+:)|(?<= ) ")
+"""What double quotes do not protect. PowerShell ends them at a typographic quote, and evaluates $( and ${. cmd.exe can
+cut a quote out of a variable with %NAME:. Error lines merge adjacent spaces."""
 
 
 def command_line(start: LiteralString | tuple[str, ...], /, *operands: Word, **options: Word | None) -> str:
@@ -45,8 +51,25 @@ def _quoted(word: str) -> str:
 
     Only digits and backslashes stand inside $'...', so an older shell gets a wrong name, but runs no part of it.
     """
+    if IS_WINDOWS:
+        return _double_quoted(word)
     runs = ((is_shown, "".join(run)) for is_shown, run in groupby(word, _is_shown))
-    return "".join(_printable(run) if is_shown else _octal(run) for is_shown, run in runs) or "''"
+    return "".join(_printable(run) if is_shown else f"$'{_octal(run)}'" for is_shown, run in runs) or "''"
+
+
+def _double_quoted(word: str) -> str:
+    """Quote a word for cmd.exe and PowerShell, which have no escapes in common.
+
+    What cannot stand between their quotes is written as \\ooo, so they get a wrong name, but run no part of it.
+    """
+    if _PLAIN_ON_WINDOWS.fullmatch(word):
+        return word
+    text = "".join(character if _is_shown(character) else _octal(character) for character in word)
+    text = _UNSAFE_ON_WINDOWS.sub(lambda found: _octal(found[0]), text)
+    # The program itself splits its line, and halves the backslashes before a quote. It reads "" as one quote. Unlike
+    # \", that keeps the rest of the word quoted for both shells.
+    text = re.sub(r'(?<!\\)(\\++)(?="|\Z)', r"\1\1", text).replace('"', '""')
+    return f'"{text}"'
 
 
 def _is_shown(character: str) -> bool:
@@ -63,4 +86,4 @@ def _octal(text: str) -> str:
         data = text.encode(*_CODEC)
     except UnicodeEncodeError:  # No argument can hold this text, but the message must still be built.
         data = text.encode(errors="surrogatepass")
-    return "$'" + "".join(f"\\{byte:03o}" for byte in data) + "'"
+    return "".join(f"\\{byte:03o}" for byte in data)

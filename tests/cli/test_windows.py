@@ -113,6 +113,46 @@ async def test_a_leader_without_a_command_resigns_at_a_signal(endpoints: str, nu
     assert (await outcome("elect", "--who", "boss", endpoints=endpoints))[0] == 1
 
 
+async def test_advice_has_double_quotes_and_still_names_the_cluster(endpoints: str) -> None:
+    await outcome("put", "my folder\\/key", "", endpoints=endpoints)
+    code, _, messages = await outcome("--endpoints", endpoints, "ls", "my folder\\")
+    assert (code, messages.partition("slash: ")[2]) == (0, f'paxoskv --endpoints {endpoints} ls "my folder\\/"\n')
+
+
+LATE_REFUSALS = """
+del sys.modules["paxoskv.node"], sys.modules["paxoskv.storage.journal"]  # The fake node needs them.
+import asyncio
+import paxoskv
+from paxoskv.client.admin.cluster_status import ask
+from tests.client.fake import fake_cluster
+from tests.virtual_time import VirtualLoop, on_virtual_time
+
+async def connect_pair(loop, target, at_once=VirtualLoop.connect_pair):
+    try:
+        return await at_once(loop, target)
+    except ConnectionRefusedError:
+        await asyncio.sleep(2)
+        raise
+
+async def main():
+    stopped = ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"]
+    async with fake_cluster() as (node,):
+        print((await ask([node.endpoint, stopped[0]], 5)).rows[1]["unreachable"])
+    try:
+        async with paxoskv.connect(stopped, timeout_s=5, wait=True):
+            pass
+    except paxoskv.Unavailable as error:
+        print(str(error).count("connection refused"))
+
+VirtualLoop.connect_pair = connect_pair
+on_virtual_time(main)()
+"""
+
+
+async def test_a_refusal_that_takes_two_seconds_is_named_as_one() -> None:
+    assert await outcome(program=LATE_REFUSALS) == (0, b"refused\n3\n", "")
+
+
 def test_sysdump_omits_a_dependency_of_another_system(monkeypatch: pytest.MonkeyPatch) -> None:
     ours = SimpleNamespace(version="1", requires=["click>=8", "only-elsewhere; sys_platform == 'win32'"])
     real = metadata.distribution

@@ -69,3 +69,24 @@ def test_any_bytes_arrive_unchanged(names: list[bytes]) -> None:
     line = command_line("rm", "-", "-x", *names)
     assert line.isprintable()
     assert pasted(line) == [["rm", "--", "-", "-x", *map(os.fsdecode, names)]]
+
+
+@pytest.mark.parametrize(
+    ("word", "quoted"),
+    [
+        ("10.0.0.1:7301", "10.0.0.1:7301"),
+        ("", '""'),
+        (r"C:\certs\ca.pem", r'"C:\certs\ca.pem"'),
+        (r"\\host\c$\ca.pem", r'"\\host\c$\ca.pem"'),
+        ("C:\\my certs\\", r'"C:\my certs\\"'),
+        ("ana's,100%", '"ana\'s,100%"'),
+        (r'a"&b\"c', r'"a""&b\\""c"'),
+        ("$(calc)`\n", r'"\044(calc)\140\012"'),
+        ("%LINE:~-1%\u201d", r'"\045LINE:~-1%\342\200\235"'),
+    ],
+)
+def test_windows_gets_double_quotes_that_no_word_can_leave(
+    monkeypatch: pytest.MonkeyPatch, word: str, quoted: str
+) -> None:
+    monkeypatch.setattr("paxoskv.internal.command_lines.IS_WINDOWS", True)
+    assert command_line("paxoskv get", word) == f"paxoskv get {quoted}"

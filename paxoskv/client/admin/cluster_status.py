@@ -20,11 +20,12 @@ from paxoskv.client.transport.connection import CONNECTION_REFUSED
 from paxoskv.client.transport.login import Security
 from paxoskv.client.transport.probe import Destination
 from paxoskv.errors import PaxoskvError, ProtocolMismatch
+from paxoskv.internal.systems import refusal_delay_s
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.dialling import SLOW_LOOKUP
 
-ASK_TIMEOUT_S_MAX = 1.0
-"""A node that takes this much longer than another to return its status is not healthy."""
+ASK_TIMEOUT_S_MAX = 1.0 + refusal_delay_s()
+"""A node that takes this much longer than another to return its status is not healthy. A refusal arrives within it."""
 
 REFUSED, SILENT, MISMATCH, STRANGER = "refused", "silent", "mismatch", "stranger"
 """Why a node is unreachable: the connection is refused, it does not answer, its certificates or version do not match,
