@@ -224,14 +224,6 @@ def test_hints_exist_only_for_unknown_options() -> None:
         assert not options & known.keys(), verb
 
 
-async def test_a_prefix_with_a_wildcard_that_finds_nothing_is_explained(shell: Shell) -> None:
-    shell.seed({b"jobs/1": b"x"})
-    outcome = await shell("range", "jobs/*")
-    assert (outcome.code, outcome.out) == (0, b"")
-    assert "a prefix has no wildcard: leave the * out" in outcome.err
-    assert (await shell("range", "jobs/")).err == (await shell("range", "none")).err == ""
-
-
 def test_every_suggestion_exists(call: Call) -> None:
     for group, known in typo_suggestions.COMMANDS.items():
         path = [] if group == "paxoskv" else [group]

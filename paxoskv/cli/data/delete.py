@@ -34,6 +34,7 @@ from paxoskv.cli.common.output import (
     print_message,
     print_result,
 )
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.client import Client, DeleteRangeResult, DeleteResult, Entry
 from paxoskv.errors import PermissionDenied
 from paxoskv.internal.advice import advice
@@ -105,7 +106,9 @@ def delete_command(
             await _refuse_held_locks(kv, where, limit)
         return await kv.delete_range(**where, limit=limit, previous=previous, everything=is_all)
 
-    return _print_several(client, perform(client, delete_range), previous)
+    outcome = perform(client, delete_range)
+    hint_at_wildcard(where.get("prefix", b""), outcome.deleted or outcome.more)
+    return _print_several(client, outcome, previous)
 
 
 @click.command("compact")

@@ -12,6 +12,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table, time_text
 from paxoskv.cli.common.relayed_advice import relayed
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.client import Client
 from paxoskv.client.admin.jobs import change_job, job_names, job_reports, last_runs_of
 from paxoskv.client.recipes.wait_queue import directory
@@ -82,6 +83,7 @@ def jobs_command(client: ClientOptions, action: Action | Literal["list"], name: 
             raise click.UsageError(advice("Name the job: `{}`.", command_line("paxoskv jobs", action, "NAME")))
         return _change(client, name, action, schedule)
     found = perform(client, lambda kv: job_reports(kv, os.fsencode(name)))
+    hint_at_wildcard(os.fsencode(name), len(found))
     if client.as_json:
         print_document({"jobs": [_document(*one) for one in found], "count": len(found)})
     elif found:

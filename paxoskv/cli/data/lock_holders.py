@@ -13,6 +13,7 @@ from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, table, time_text
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.cli.data.jobs import last_runs
 from paxoskv.client import Client, ops
 from paxoskv.client.recipes.lock_listing import lines_below, lines_of
@@ -42,6 +43,7 @@ def locks_command(client: ClientOptions, prefix: str) -> int:
         return [line async for line in lines_below(kv, os.fsencode(prefix))], await last_runs(kv, os.fsencode(prefix))
 
     found, runs = perform(client, listed)
+    hint_at_wildcard(os.fsencode(prefix), len(found) + len(runs))
     if client.as_json:
         jobs = [{**blob_field("name", name), **run._asdict()} for name, run in runs.items()]
         print_document({"locks": list(map(_line_document, found)), "count": len(found), "jobs": jobs})

@@ -15,6 +15,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, read_value, root_options, shown
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table, time_text
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.client import Client
 from paxoskv.client.admin.queues import queue_reports
 from paxoskv.client.recipes.queue import Queue
@@ -206,6 +207,7 @@ def _list_keys(client: ClientOptions, name: str, prefix: bytes) -> None:
         return [pair async for pair in queue.scheduled(prefix)]
 
     found = _in_queue(client, name, read)
+    hint_at_wildcard(prefix, len(found))
     if client.as_json:
         print_document({"keys": [_key_document(*pair) for pair in found], "count": len(found)})
     else:
@@ -217,6 +219,7 @@ def _list_parked(client: ClientOptions, name: str, prefix: bytes) -> None:
         return [item async for item in queue.parked() if (item.key or "").encode().startswith(prefix)]
 
     found = _in_queue(client, name, read)
+    hint_at_wildcard(prefix, len(found))
     if client.as_json:
         print_document({"parked": list(map(_parked_document, found)), "count": len(found)})
     else:

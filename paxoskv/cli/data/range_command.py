@@ -29,9 +29,9 @@ from paxoskv.cli.common.output import (
     entry_document,
     place,
     print_entries,
-    print_message,
     print_result,
 )
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.client.ops import ORDERS, Order
 from paxoskv.client.results import CountOfKeys
@@ -89,6 +89,7 @@ def range_command(
     """
     which = span(key, end is None, end, is_base64) | others
     which |= {"created": (created_since or 0, 0), "modified": (modified_since or 0, 0)}
+    prefix = which.get("prefix", b"")
     if is_count:
         if any(one not in (None, False) for one in (limit, descending, keys_only, after, min_revision, sort_by)):
             raise click.UsageError(
@@ -96,18 +97,19 @@ def range_command(
             )
         result = perform(client, lambda kv: kv.count(**which))
         print_result(client.as_json, {"count": result.keys, **place(result)}, result.keys)
+        hint_at_wildcard(prefix, result.keys)
         return DONE
+    listing = _Listing(client.as_json, keys_only)
     if sort_by is not None:
         if after is not None or min_revision is not None:
             raise click.UsageError("--sort-by cannot be used with --after or --min-revision.")
         sort = _sort_in_memory if limit is not None and limit <= PAGE_ENTRIES else _sort_on_disk
-        sort(client, _Listing(client.as_json, keys_only), sort_by, descending, limit or 0, **which)
-        return DONE
-    last = None if after is None else to_bytes(after, is_base64)
-    which |= {"after": last, "descending": descending, "min_revision": min_revision}
-    count = perform(client, lambda kv: _read(kv, _Listing(client.as_json, keys_only), limit, **which))
-    if not count and key.endswith("*") and end is None:
-        print_message(f"no key begins with {key!r}, and a prefix has no wildcard: leave the * out")
+        sort(client, listing, sort_by, descending, limit or 0, **which)
+    else:
+        last = None if after is None else to_bytes(after, is_base64)
+        which |= {"after": last, "descending": descending, "min_revision": min_revision}
+        perform(client, lambda kv: _read(kv, listing, limit, **which))
+    hint_at_wildcard(prefix, listing.count)
     return DONE
 
 
@@ -197,8 +199,8 @@ def _pages_of(rows: Iterable[tuple[bytes]]) -> Iterator[list[Entry]]:
     yield page
 
 
-async def _read(kv: Client, listing: _Listing, limit: int | None, **arguments: Any) -> int:
-    """Print at most `limit` entries, page by page, and return how many. arguments: others for `Client.range`."""
+async def _read(kv: Client, listing: _Listing, limit: int | None, **arguments: Any) -> None:
+    """Print at most `limit` entries, page by page. arguments: others for `Client.range`."""
     continuation: Continuation | None = None
     while True:
         size = PAGE_ENTRIES if limit is None else min(limit - listing.count, PAGE_ENTRIES)
@@ -213,7 +215,6 @@ async def _read(kv: Client, listing: _Listing, limit: int | None, **arguments: A
     # Only JSON shows `more`, and the search for another key may be long.
     more = listing.as_json and await _has_more(kv, listing, continuation, **arguments)
     listing.end(more=more, **place(page), **age(page.age_s))
-    return listing.count
 
 
 async def _has_more(kv: Client, listing: _Listing, continuation: Continuation | None, **arguments: Any) -> bool:

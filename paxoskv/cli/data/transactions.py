@@ -13,6 +13,7 @@ from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.options import ClientOptions, client_options, read_input, standard_input
 from paxoskv.cli.common.output import place, print_document, print_message
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.cli.data.txn import json_parser, results, text_parser
 from paxoskv.cli.data.txn.operation_fields import Plan
 from paxoskv.errors import BadRequest, TooLarge
@@ -88,6 +89,8 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
         click.echo(f"{'SUCCESS' if result.succeeded else 'FAILURE'}, revision {result.revision}")
         for line in results.lines(plan, result):
             click.echo(line)
+    for prefix, found in results.found_by_prefix(plan, result):
+        hint_at_wildcard(prefix, found)
     if not result.succeeded:
         print_message("a comparison failed, so the else branch was run")
         return NOT_MET

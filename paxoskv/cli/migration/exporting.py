@@ -17,6 +17,7 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import OutputLost, count_text, entry_document, escape, print_result
 from paxoskv.cli.common.progress import ProgressLine
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.cli.migration.export_stream import ExportStream
 from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
@@ -98,6 +99,7 @@ async def _write(kv: Client, prefix: bytes, write: Write, progress: ProgressLine
         keys += len(page.entries)
         continuation = page.continuation
         if continuation is None:
+            hint_at_wildcard(prefix, keys)
             return keys, page.revision
         progress.show(f"export: {keys:,} keys")
 

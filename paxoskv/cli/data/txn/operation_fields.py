@@ -13,15 +13,17 @@ from typing import Any, NamedTuple, get_args
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.internal.advice import advice
+from paxoskv.net.protocol import prefix_end
 
 
 @dataclass(frozen=True, slots=True)
 class TxnStep:
-    """One operation. op: its name. plan: of a nested transaction, else None."""
+    """One operation. op: its name. plan: of a nested transaction, else None. prefix: of its keys, if it has one."""
 
     op: str
     operation: ops.Operation[Any]
     plan: Plan | None = None
+    prefix: bytes = b""
 
 
 @dataclass(slots=True)
@@ -120,7 +122,9 @@ def step(op: str, fields: Fields) -> TxnStep:
     for name in list(form.fields)[: form.needed]:
         if name not in fields:
             raise BadRequest(f"{op} needs its {name}")
-    return TxnStep(op, form.make(**fields))
+    start = fields.get("start", b"")  # `get KEY --prefix` arrives as an interval
+    prefix = fields.get("prefix", start if fields.get("end") == prefix_end(start) else b"")
+    return TxnStep(op, form.make(**fields), prefix=prefix)
 
 
 def compare(target: str, span: Fields, relation: str | None, operand: bytes | int | None) -> ops.Compare:

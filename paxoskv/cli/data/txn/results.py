@@ -23,6 +23,20 @@ def lines(plan: Plan, outcome: TxnResult) -> Iterator[bytes]:
         yield from _lines(step, result)
 
 
+def found_by_prefix(plan: Plan, outcome: TxnResult) -> Iterator[tuple[bytes, int]]:
+    """Yield the prefix of each operation on a range that was carried out, and how many keys it has found."""
+    for step, result in zip(plan.branch(outcome.succeeded), outcome.results, strict=True):
+        match result:
+            case TxnResult() if step.plan is not None:
+                yield from found_by_prefix(step.plan, result)
+            case Deleted():
+                yield step.prefix, result.deleted or result.more
+            case Page():
+                yield step.prefix, result.keys
+            case SortedResult():
+                yield step.prefix, result.total
+
+
 def _document(step: TxnStep, result: Any) -> dict[str, Any]:
     op = {"op": step.op}
     match result:

@@ -18,6 +18,7 @@ from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.signals import stop_signals
+from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.cli.migration.from_etcd.etcd_reader import PASSWORD_VARIABLE, Source
 from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
 from paxoskv.client import Client
@@ -66,6 +67,7 @@ def import_from_etcd(client: ClientOptions, options: EtcdOptions, prefix: bytes,
         mirror = perform(client, run)
     finally:
         progress.end()
+    hint_at_wildcard(etcd_prefix, len(mirror.keys))
     if client.as_json:
         counts = {"keys": len(mirror.keys), "leases": len(mirror.leases), "writes": mirror.tally.written}
         print_document({"etcd_revision": mirror.revision, **counts, "foreign_keys": mirror.foreign})
