@@ -9,7 +9,7 @@ from contextlib import ExitStack, closing, contextmanager
 from errno import EIO, ENOMEM
 from pathlib import Path
 from tempfile import TemporaryFile, gettempdir, mkstemp
-from typing import BinaryIO, Literal, NamedTuple
+from typing import BinaryIO, Literal, NamedTuple, cast
 
 from paxoskv.backup.schema import uri_of
 from paxoskv.internal.systems import IS_WINDOWS
@@ -81,7 +81,7 @@ def _unlinked(mode: str, held: ExitStack) -> UnnamedDatabase:
 
 def _in_two_files(held: ExitStack) -> UnnamedDatabase:
     """SQLite gets a temporary file of its own. The system deletes both files when they close."""
-    stream = held.enter_context(TemporaryFile(prefix=PREFIX))  # noqa: SIM115 - `held` closes it
+    stream = cast("BinaryIO", held.enter_context(TemporaryFile(prefix=PREFIX)))  # noqa: SIM115 - `held` closes it
     connection = held.enter_context(closing(sqlite3.connect("", isolation_level=None)))
     return UnnamedDatabase(Path(gettempdir(), f"{PREFIX}backup"), stream, connection, is_one_file=False)
 
