@@ -14,7 +14,7 @@ from paxoskv.client.transport.login import Login, Security
 from paxoskv.client.transport.probe import Probe
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
-from tests.client.fake import drop
+from tests.client.fake import drop, hold
 
 pytestmark = pytest.mark.core
 
@@ -76,17 +76,26 @@ async def test_a_slow_login_is_named_as_the_step_that_did_not_finish(node, timeo
     assert "no node answered" not in str(told.value)
 
 
-@pytest.mark.real_time
+@pytest.mark.parametrize("wait", [True, False])
+@pytest.mark.parametrize("status", [protocol.OVERLOADED, protocol.DENIED], ids=["a busy node", "an old node"])
+async def test_a_login_that_is_under_way_does_not_hide_the_last_reason_of_the_node(trio, wait, status):
+    node, silent = trio[:2]
+    silent.greeting = b""
+    for reason in ("an earlier reason", "the last reason"):
+        node.plan["login"].append(lambda connection, request, said=reason: connection.send(request[1], status, said, 0))
+    node.always["login"] = hold
+    endpoints = [node.endpoint, silent.endpoint]
+    with pytest.raises(Unavailable, match="the last reason") as told:
+        async with client.connect(endpoints, user="ana", password="secret", timeout_s=9, wait=wait) as kv:
+            await kv.get("k")
+    assert node.held
+    assert "no node answered" not in str(told.value)
+
+
 async def test_a_silent_port_is_not_said_to_owe_a_welcome_before_the_tls_handshake():
-    writers = []
-    async with await asyncio.start_server(lambda _, writer: writers.append(writer), "127.0.0.1", 0) as server:
-        endpoint = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        try:
-            with pytest.raises(Unavailable, match="no answer to the TLS handshake"):
-                await client.connect(endpoint, ssl=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout_s=2).open()
-        finally:
-            for writer in writers:
-                writer.transport.abort()
+    await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.1", 1)
+    with pytest.raises(Unavailable, match="no answer to the TLS handshake"):
+        await client.connect("127.0.0.1:1", ssl=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout_s=2).open()
 
 
 @pytest.mark.parametrize("step", ["welcome", "answer to the login"])
