@@ -6,6 +6,7 @@ import io
 import os
 import signal
 import stat
+import subprocess
 import sys
 import tarfile
 from contextlib import suppress
@@ -110,13 +111,25 @@ async def test_a_signal_leaves_no_draft(shell: Shell, spawn: Spawn, folder: Path
     for node in shell.nodes:
         node.always |= {"range": hold, "backup": hold}
     process = await spawn(*line.split())
-    await eventually(lambda: os.listdir(folder) != [], within_s=60)
+    await eventually(lambda: os.listdir(folder) and any(node.held for node in shell.nodes), within_s=60)
     with suppress(ProcessLookupError):  # `send_signal` would reap a process that has ended, and lose its exit code
         for _ in range(2):
             os.kill(process.pid, signal.SIGTERM)
     code, out, err = await ending(process)
     assert (code, out, err.strip()) in ((-signal.SIGTERM, b"", ""), (130, b"", ""))
     assert os.listdir(folder) == []
+
+
+def test_a_signal_after_the_clean_up_ends_the_process_without_a_traceback() -> None:
+    """The second one of `timeout` can come that late."""
+    program = """
+import atexit, signal
+from paxoskv.cli.common.signals import run_to_end
+atexit.register(lambda: signal.raise_signal(signal.SIGTERM))
+run_to_end(list)
+"""
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
+    assert (done.returncode, done.stderr) == (-signal.SIGTERM, b"")
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
