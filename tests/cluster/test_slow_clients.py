@@ -107,6 +107,13 @@ class Served:
         """The memory that the node has allocated. How much of it is resident depends on the heap's past."""
         return sizes(Path(f"/proc/{self.node.running.pid}/status"))["VmData"]
 
+    @property
+    def queued_bytes(self):
+        """The answers that have left the node for the kernel's send queues, whose size the kernel chooses."""
+        ends = tuple(f":{self.node.client_port + offset:04X}" for offset in (0, HTTP_PORT_OFFSET))
+        sockets = map(str.split, Path("/proc/net/tcp").read_text().splitlines())
+        return sum(int(queues[:8], 16) for _, local, _, _, queues, *_ in sockets if local.endswith(ends))
+
     def ask(self, way, *arguments):
         """Send a request on a new connection, whose segments and buffers are those of a real link."""
         sock = self._stack.enter_context(socket.socket())
@@ -202,9 +209,13 @@ async def test_the_budget_counts_what_waits_for_clients_that_do_not_read(serving
         for _ in range(count):
             await asyncio.to_thread(served.ask, way, b"large")
         await served.kv.get("small")
-        least_bytes = len(VALUE) if way is websocket else count * len(VALUE) / 2  # watchers share an event
-        await eventually(lambda: served.metric("server_answer_bytes") > least_bytes, PATIENCE_S)
-        uncounted_bytes = served.data_bytes - before - served.metric("server_answer_bytes")
+        copies = 1 if way is websocket else count / 2  # watchers share an event
+        await eventually(
+            lambda: served.metric("server_answer_bytes") > copies * (len(VALUE) - served.queued_bytes / count),
+            PATIENCE_S,
+        )
+        # What has gone to the kernel leaves a gap in the heap, which is still allocated.
+        uncounted_bytes = served.data_bytes - before - served.metric("server_answer_bytes") - served.queued_bytes
         assert uncounted_bytes < count * 0.8 * len(VALUE)  # a TLS connection itself takes half of that
 
 

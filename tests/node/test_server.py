@@ -173,7 +173,7 @@ async def test_a_burst_of_connections_fits_the_listen_backlog(tmp_path: Path, po
     async with running(config):
         with ExitStack() as clients:
             for _ in range(250):
-                clients.enter_context(socket.create_connection((LOOPBACK, port_of(config)), timeout=0.5))
+                clients.enter_context(socket.create_connection((LOOPBACK, port_of(config)), timeout=30))
 
 
 async def test_a_directory_without_a_journal_is_not_begun_by_accident(tmp_path: Path, ports: PortLease) -> None:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import base64
 import json
+import time
 
 import pytest
 
 from paxoskv.net import protocol
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
-from tests.cli.conftest import Shell, feed
+from tests.cli.conftest import PATIENCE_S, Shell, feed
 from tests.client.fake import refuse
 
 pytestmark = pytest.mark.core
@@ -233,11 +234,19 @@ async def test_no_node_at_all_is_unavailable(shell: Shell) -> None:
     assert outcome.err.count("\n") == 1
 
 
-async def test_an_outcome_that_nobody_knows_has_its_own_code(shell: Shell) -> None:
+async def test_an_outcome_that_nobody_knows_has_its_own_code(shell: Shell, monkeypatch: pytest.MonkeyPatch) -> None:
     """P25: a write that may have been applied is never reported as failed."""
+
+    def now_s(loop: asyncio.AbstractEventLoop) -> float:
+        """The command's time is up as soon as its write has arrived, and no sooner."""
+        is_up = loop is not own_loop and any(node.received("put") for node in shell.nodes)
+        return time.monotonic() + is_up * PATIENCE_S
+
+    own_loop = asyncio.get_running_loop()
+    monkeypatch.setattr(asyncio.BaseEventLoop, "time", now_s)
     for node in shell.nodes:
         node.always["put"] = refuse(protocol.OUTCOME_UNKNOWN)
-    outcome = await shell("put", "k", "v", "-o", "json", timeout_s=2)
+    outcome = await shell("put", "k", "v", "-o", "json", timeout_s=PATIENCE_S)
     assert (outcome.code, outcome.document["code"]) == (4, "outcome_unknown")
     assert "use `cas --revision` from the start" in outcome.err, "a script has no later write in its session"
 

@@ -126,7 +126,6 @@ async def test_the_number_is_not_closed_after_a_watch_has_noticed_a_new_cluster(
         assert not node.received("close")
 
 
-@pytest.mark.real_time
 async def test_the_blocking_client_ends_its_old_session(node):
     kv = sync.connect(node.endpoint, timeout_s=60)
     node.plan["put"].append(hold)
