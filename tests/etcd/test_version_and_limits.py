@@ -1,6 +1,8 @@
-"""The settings that etcd's API follows: the version that it reports, and the size of a transaction."""
+"""The settings that etcd's API follows: the version that it reports, and the size of a request."""
 
+from base64 import b64encode
 from dataclasses import replace
+from io import BytesIO
 
 import pytest
 
@@ -39,7 +41,8 @@ async def test_a_node_reports_the_chosen_version_with_the_fields_of_etcd_3_6(etc
     async with http.post("/v3/maintenance/status", data="{}") as answer:
         assert (await answer.json())["downgradeInfo"] == {}
     async with http.get("/version") as answer:
-        assert await answer.json() == {"etcdserver": version, "etcdcluster": of_cluster, "storage": of_cluster}
+        newer = {"storage": of_cluster} if version == "3.6.14" else {}  # etcd3-py takes exactly the two of 3.5
+        assert await answer.json() == {"etcdserver": version, "etcdcluster": of_cluster, **newer}
 
 
 @pytest.mark.parametrize(
@@ -75,3 +78,16 @@ async def test_the_operations_of_nested_transactions_count_together(etcd):
 
     assert (await etcd(methods.TXN, [], two_of(199))).succeeded
     assert "402 operations: at most 400" in await error_of(etcd(methods.TXN, [], two_of(200)))
+
+
+@pytest.mark.parametrize("config", [{"value_bytes_max": 2_000_000}], indirect=True)
+async def test_a_higher_limit_of_a_value_holds_for_requests(etcd, http):
+    value = bytes(1_999_000)
+    await etcd.put(b"put", value)
+    await etcd(methods.TXN, [m.Compare(key=b"txn")], [m.RequestOp(request_put=m.PutRequest(b"txn", value))])
+    body = BytesIO(b'{"key": "anNvbg==", "value": "%b"}' % b64encode(value))
+    async with http.post("/v3/kv/put", data=body) as answer:
+        assert answer.status == 200
+    for key in (b"put", b"txn", b"json"):
+        assert (await etcd(methods.RANGE, key)).kvs[0].value == value
+    assert await error_of(etcd.put(b"k", bytes(2_000_001))) == "INVALID_ARGUMENT request is too large"
