@@ -29,11 +29,14 @@ def limits(monkeypatch: pytest.MonkeyPatch) -> list[int]:
 
 
 def test_a_limit_that_suffices_is_left_alone(limits: list[int]) -> None:
-    assert room_for(1024 - RESERVED) == 1024 - RESERVED
-    assert limits == [1024, 4096]
+    limits[0] = 4000
+    assert room_for(1200) == 1200
+    assert limits == [4000, 4096]
 
 
-def test_a_limit_that_does_not_is_raised_for_both_ports_and_those_who_wait(limits: list[int]) -> None:
+@pytest.mark.parametrize("soft", [1024, 1200 + RESERVED, 2400 + RESERVED])
+def test_a_limit_that_does_not_is_raised_for_both_ports_and_those_who_wait(limits: list[int], soft: int) -> None:
+    limits[0] = soft
     assert room_for(1200) == 1200
     assert limits == [2400 + RESERVED + WAITING_MAX, 4096]
 
@@ -72,7 +75,7 @@ def test_a_few_clients_are_always_served(limits: list[int]) -> None:
 def test_the_real_limit_of_this_process_is_never_lowered() -> None:
     before, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     room_for(1)
-    assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] == before
+    assert resource.getrlimit(resource.RLIMIT_NOFILE)[0] >= before
 
 
 def test_strangers_leave_the_last_descriptors_to_the_node(limits: list[int]) -> None:
