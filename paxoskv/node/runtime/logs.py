@@ -40,9 +40,11 @@ Fields = dict[str, Any]
 
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime"}
 _PLAIN_WORD = re.compile(r"[\w.:/@+-]+")
-_SEPARATORS = {code: f"\\u{code:04x}" for code in (*range(127, 160), 0x2028, 0x2029)}
-"""Characters that JSON does not escape, but that some readers treat as line ends or terminal commands."""
-_CONTROL = {code: f"\\x{code:02x}" for code in range(32)} | _SEPARATORS | {10: "\\n", 13: "\\r", 9: "\\t"}
+_BIDI_CONTROL = (0x061C, 0x200E, 0x200F, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
+"""Unicode's property of that name: the marks that make a viewer show the rest of a line in another order."""
+_UNSAFE = {code: f"\\u{code:04x}" for code in (*range(127, 160), 0x2028, 0x2029, *_BIDI_CONTROL)}
+"""Characters that JSON does not escape, but that some readers treat as line ends or as commands."""
+_CONTROL = {code: f"\\x{code:02x}" for code in range(32)} | _UNSAFE | {10: "\\n", 13: "\\r", 9: "\\t"}
 
 
 class UntruncatedList(list[str]):
@@ -204,7 +206,7 @@ def cut(text: str) -> str:
 
 def render_json(fields: Fields) -> str:
     """Render one JSON object on one line."""
-    return json.dumps(fields, ensure_ascii=False).translate(_SEPARATORS)
+    return json.dumps(fields, ensure_ascii=False).translate(_UNSAFE)
 
 
 def render_text(fields: Fields) -> str:

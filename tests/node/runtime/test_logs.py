@@ -93,6 +93,13 @@ def test_a_peers_text_cannot_forge_a_line_or_send_control_codes_to_a_terminal() 
     assert all(character.isprintable() for character in lines[0])
 
 
+@pytest.mark.parametrize("format", ["text", "json"])
+def test_a_name_cannot_reverse_the_rest_of_its_line(format: str) -> None:
+    name = "ana\u061c\u200e\u200f\u202a\u202e\u2066\u2069"
+    (line,) = lines_of(lambda: log.warning("denied: %s", name, extra={"user": name}), format=format)
+    assert line.count(ascii(name).strip("'")) == 2
+
+
 def test_a_traceback_is_kept() -> None:
     def fail() -> None:
         try:
