@@ -85,14 +85,7 @@ class Retries:
             if not (call.is_open and self.retry(began_s, partial(self.read, call, mode, done, began_s))):
                 done(Refusal(*fields))
 
-        def on_fresh(waiter: Waiter) -> None:
-            # Unlike our own clients, this one stays connected if the state turns out wrong while it waits (P49).
-            if (distrusted := self.engine.distrusted) is None:
-                done(None)
-            else:
-                waiter.unavailable(distrusted)
-
-        self.reads.read(mode, 0, on_fresh, Waiter(Callback(on_refusal, call)))
+        self.reads.read(mode, 0, lambda _: done(None), Waiter(Callback(on_refusal, call)))
 
     def submit(self, write: Write) -> None:
         """Send a write in the session of its user."""

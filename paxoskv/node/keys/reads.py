@@ -8,7 +8,7 @@ from paxoskv.internal.time_budget import Budget
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.state.range_queries import PAGE_KEYS_MAX
 from paxoskv.net import protocol
-from paxoskv.node.keys.read_barriers import ReadGate, RevisionWaits, Scan, Serve, queue_scan
+from paxoskv.node.keys.read_barriers import ReadGate, RevisionWaits, Scan, Serve, queue_scan, serve_if_trusted
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.request_types import Waiter
 
@@ -36,7 +36,7 @@ class Reads:
             # This is the default. The gate holds the read until a quorum has confirmed the leader.
             self._gate.submit(serve, waiter)
         elif mode == protocol.STALE:
-            waiter.serve(serve)
+            serve_if_trusted(self._engine, serve, waiter)
         elif mode == protocol.LEASE_READ and self._engine.replica.grants_leases:
             self._gate.submit_leased(serve, waiter)
         elif mode == protocol.LEASE_READ:

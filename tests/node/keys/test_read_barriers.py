@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 
 from paxoskv.net import protocol
-from paxoskv.node.keys.read_barriers import ReadGate
+from paxoskv.node.keys.read_barriers import ReadGate, RevisionWaits
 from paxoskv.node.request_types import Waiter
 from paxoskv.paxos.lease import NO_LEASES, LeaseTerms
 from paxoskv.paxos.messages import Accepted, Heartbeat, ReadIndex
@@ -61,6 +62,32 @@ def test_a_leader_answers_when_a_quorum_has_confirmed_it() -> None:
     assert harness.answers.got == {}
     harness.lab.settle()
     assert harness.answers.statuses == {1: protocol.OK}
+
+
+@pytest.mark.parametrize("waits_for", ["the leader", "room"])
+def test_nothing_that_has_waited_is_served_from_a_state_that_turned_out_wrong(waits_for: str) -> None:
+    """P49. Denials, refused logins and probes wait here too."""
+    harness = ReadGateHarness(3, leader=2)
+    harness.answers.is_writable = waits_for != "room"
+    harness.read(1)
+    harness.lab.end_turn()
+    if waits_for == "room":
+        harness.lab.settle()
+        assert harness.answers.held
+    harness.lab.engine.distrust("the state differs")
+    harness.lab.settle()
+    harness.answers.make_room()
+    assert (harness.served, harness.answers.got[1][:2]) == (0, (protocol.UNAVAILABLE, "the state differs"))
+
+
+def test_a_wait_for_a_revision_fails_if_the_state_turned_out_wrong() -> None:
+    engine, answers = Mock(distrusted=None), Answers()
+    engine.machine.revision = 0
+    waits = RevisionWaits(engine, lambda: 0)
+    waits.submit(1, lambda _: pytest.fail("it was served"), answers.waiter(1))
+    engine.machine.revision, engine.distrusted = 1, "the state differs"
+    waits.on_applied()
+    assert answers.statuses == {1: protocol.UNAVAILABLE}
 
 
 def test_all_reads_of_a_turn_share_one_round() -> None:
