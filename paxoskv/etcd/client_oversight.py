@@ -51,6 +51,7 @@ class EtcdClients:
     def __init__(self, node: NodeApi, grpc: Server, open_calls: Callable[[], Iterable[Context]]) -> None:
         self._oversight = node.admin.oversight
         self._logins = node.logins
+        self._defer = node.scheduler.scans.defer_timed
         self._grpc = grpc
         self._open_calls = open_calls
         self._callers = WeakKeyDictionary[Peer, Caller]()  # of the gRPC connections that have called during the census
@@ -108,7 +109,7 @@ class EtcdClients:
         calls = [context for context in self._open_calls() if context.call.peer in peers]
         for context in calls:
             if _path(context) in _WAITING:
-                context.abort(_blocked())
+                self._defer(partial(_abort, context))
         peers -= {context.call.peer for context in calls if _path(context) in _PROBES}
         for peer in peers:
             self._close_soon(peer)
@@ -117,13 +118,18 @@ class EtcdClients:
     def _close_soon(self, peer: Peer) -> None:
         if isinstance(peer, ServerConnection) and peer not in self._closing:
             self._closing.add(peer)
-            asyncio.get_running_loop().call_later(CLOSE_S, self._close, peer)
+            asyncio.get_running_loop().call_later(CLOSE_S, self._defer, partial(self._close, peer))
 
     def _close(self, connection: ServerConnection) -> None:
         """Close a connection, unless its block has ended meanwhile."""
         self._closing.remove(connection)
         if any(applies(block, connection.peername, ETCD_CLIENT) for block in self._oversight.blocks):
             connection.close(protocol.BLOCKED)
+
+
+def _abort(context: Context) -> None:
+    if context.call.is_open:
+        context.abort(_blocked())
 
 
 def _blocked() -> RpcError:

@@ -92,6 +92,16 @@ class Budget:
         if not self._is_scheduled:
             self._schedule()
 
+    def defer_timed(self, work: Callable[[], object]) -> None:
+        """Like `defer`, for work that does not count its own time."""
+
+        def step() -> None:
+            began_s = thread_time()
+            work()
+            self.spend(thread_time() - began_s)
+
+        self.defer(step)
+
     async def reserve(self, seconds: float) -> None:
         """Wait for a turn that has time, and spend some of it in advance."""
         if self.has_time and (self._whole is None or self._whole.has_time):

@@ -31,7 +31,10 @@ class Port(Protocol):
         """`Oversight.census` has begun or ended."""
 
     def end_blocked(self, block: Block) -> int:
-        """End the connections to which a new block applies, and return their number."""
+        """End the connections to which a new block applies, and return their number.
+
+        Ending thousands would stall the loop (P42), so each waits for its turn among the scans.
+        """
 
 
 @dataclass
@@ -105,7 +108,7 @@ class Oversight:
         done(ClientReport(max(1, round(1000 * (now_s - self._began_s))), rows, is_complete, blocks))
 
     def block(self, block: Block, duration_s: float) -> int | Refusal:
-        """Refuse clients for a while, counted from now. Return the number of connections that this has ended."""
+        """Refuse clients for a while, counted from now. Return the number of connections that this ends."""
         if not self.lift(block) and len(self.blocks) >= BLOCKS_MAX:
             return Refusal(protocol.BAD_REQUEST, f"a node keeps at most {BLOCKS_MAX} blocks: lift another one", 0)
         loop = asyncio.get_running_loop()

@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import itertools
 import os
 import subprocess
 import sys
@@ -13,8 +14,11 @@ import pytest
 import paxoskv
 from paxoskv.client.transport.client_name import name_of_process
 from paxoskv.etcd import client_oversight, methods
+from paxoskv.internal import time_budget
 from paxoskv.launcher.process import THIS
 from paxoskv.net.client_reports import Block
+from paxoskv.net.stream import FrameStream
+from paxoskv.node.client_port.clients import ClientStream
 from paxoskv.node.request_types import Refusal
 from paxoskv.node.status.client_oversight import BLOCKS_MAX, Oversight
 from tests.certificates import Certificates
@@ -169,6 +173,22 @@ async def test_a_block_is_an_outage_for_one_program_until_it_is_lifted(cli, conn
         assert (await anext(aiter(watch))).entry.value == b"while blocked"
     audited = [(one.action, list(one.on)) for one in caplog.records if one.name == "paxoskv.node.audit"]
     assert audited[:2] == [("block clients", ["", "flood", "600 s"]), ("unblock clients", ["", "flood"])]
+
+
+async def test_a_block_ends_many_connections_over_several_turns_and_then_answers(cli, connect, monkeypatch):
+    """P42."""
+
+    def abort(stream, reason):
+        turns.append(len(passed))
+        asyncio.get_running_loop().call_soon(passed.append, None)
+        FrameStream.abort(stream, reason)
+
+    turns, passed = [], []
+    async with connect("flood"), connect("flood"), connect("flood"):
+        monkeypatch.setattr(ClientStream, "abort", abort)
+        monkeypatch.setattr(time_budget, "thread_time", itertools.count(step=time_budget.TURN_S).__next__)
+        assert (await cli("clients", "block", "--program", "flood")).code == 0
+        assert turns == [0, 1, 2]
 
 
 async def test_no_write_runs_twice_through_blocks_that_end_by_themselves(cli, connect):
