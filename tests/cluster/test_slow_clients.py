@@ -300,7 +300,7 @@ async def test_idle_clients_leave_memory_for_writes_and_room_for_newcomers(many_
             with suppress(OSError):
                 await asyncio.to_thread(served.read, own, b"small")
                 admitted += 1
-        assert admitted > (1199 if served.context is None else 500)
+        assert admitted > (1199 if served.context is None else 400)
         for _ in range(SPARE_PLACES - 1):
             await asyncio.to_thread(served.read, gateway, b"small")
         assert served.metric("server_answer_bytes") == 0
@@ -355,18 +355,19 @@ async def test_clients_that_were_admitted_while_idle_can_all_upload_at_once(many
                 for _ in range(10):
                     if (sock := served.ask(way, b"small")).recv(1 << 20):
                         socks.append(sock)
-        assert len(socks) > 500
+        assert len(socks) > 400
         for at in range(0, len(UPLOADS[way]), step):
             for sock in socks:
                 with suppress(OSError):  # the node may have given a spare place to another client
                     sock.sendall(UPLOADS[way][at : at + step])
 
     async with serving(limit_mib=300) as served:
-        served.metric("server_answer_bytes")  # this loads aiohttp, for which the node has kept room so far
+        served.metric("server_answer_bytes")  # this waits for aiohttp, for which the node has kept room so far
         await asyncio.to_thread(connect_and_then_upload)
         assert (await served.kv.get("small")).value == b"v"
         assert await served.node.stop() == 0
-        assert way is not own or SHED not in served.node.said()
+        assert SHED not in served.node.said()
+        assert "short of memory" not in served.node.said()
 
 
 GROWING = f"""
@@ -397,7 +398,7 @@ async def test_a_node_disconnects_its_tls_clients_instead_of_exiting_if_that_fre
             return await served.kv.put("after", "the shortage")
 
     async with serving(limit_mib=300, through=[sys.executable, "-c", GROWING]) as served:
-        served.metric("server_answer_bytes")  # this loads aiohttp, for which the node has kept room so far
+        served.metric("server_answer_bytes")  # this waits for aiohttp, for which the node has kept room so far
         served.node.send(signal.SIGUSR1)
         await asyncio.to_thread(connect)
         served.node.send(signal.SIGUSR2)

@@ -11,7 +11,7 @@ from hypothesis import given, strategies as st
 from paxoskv.etcd import messages as m, methods
 from paxoskv.grpc.protobuf import encode
 from paxoskv.grpc.status import Code
-from paxoskv.internal.request_budgets import RequestBudgets
+from paxoskv.internal.request_budgets import UPLOAD_BYTES_MIN, RequestBudgets
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
@@ -55,6 +55,14 @@ async def test_a_node_fits_its_budgets_to_its_measured_memory_and_restores_them(
         assert api.uploads.bytes_max + api.bytes_in_flight_max() <= 10 << 20
         monkeypatch.setattr(memory.Gauge, "spare_bytes", lambda gauge: math.inf)
         await eventually(lambda: api.uploads.bytes_max == full_bytes, PATIENCE_S, "full budgets")
+
+
+async def test_the_budgets_leave_tls_clients_the_memory_that_they_were_admitted_with(tmp_path, ports, monkeypatch):
+    apis = []
+    async with running(config_in(tmp_path, ports), [lambda *_: nullcontext(apis.append)]):
+        monkeypatch.setattr(memory.Gauge, "spare_bytes", lambda gauge: 1 << 40)
+        monkeypatch.setattr("paxoskv.node.server.receiving_bytes", lambda ports: 1 << 40)
+        await eventually(lambda: apis[0].uploads.bytes_max == UPLOAD_BYTES_MIN, PATIENCE_S, "the least budget")
 
 
 @on_virtual_time

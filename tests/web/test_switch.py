@@ -123,7 +123,7 @@ def hooks(monkeypatch):
     @asynccontextmanager
     async def serving(start_http1, sock, credentials, accept_grpc, on_http1, prepare_grpc):
         found.accept_grpc, found.prepare_grpc = accept_grpc, prepare_grpc
-        yield
+        yield found.prepare_http1
 
     found = Mock()
     monkeypatch.setattr(server, "serving", serving)
@@ -154,6 +154,22 @@ async def test_the_grpc_server_knows_whether_the_node_has_spare_memory(config, h
         assert grpc.has_spare_memory()
         monkeypatch.setattr(memory.Gauge, "spare_bytes", lambda gauge: 1 << 20)
         assert not grpc.has_spare_memory()
+
+
+@pytest.mark.parametrize(
+    ("etcd_api", "spare_bytes", "is_loaded"), [("on", 1 << 30, True), ("off", 1 << 30, False), ("on", 1 << 20, False)]
+)
+@on_virtual_time
+async def test_http1_is_loaded_before_a_client_of_etcd_asks(
+    config, hooks, monkeypatch, etcd_api, spare_bytes, is_loaded
+):
+    monkeypatch.setattr(memory.Gauge, "spare_bytes", lambda gauge: spare_bytes)
+    node = LiveNode()
+    node.api.until_current = AsyncMock()
+    async with server.http_port(replace(config, etcd_api=etcd_api), None) as open_site:
+        open_site(node.api)
+        await asyncio.sleep(1)
+        assert hooks.prepare_http1.called is is_loaded
 
 
 @pytest.mark.parametrize("etcd_api", ["on", "off"])

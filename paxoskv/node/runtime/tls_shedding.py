@@ -1,8 +1,7 @@
 """Closes the connections of TLS clients if the node would otherwise exit for lack of memory (H7).
 
-A connection is admitted by what it takes while idle. When it receives or closes, it also holds a TLS record and a
-frame, which no budget can count. If hundreds do so at once, they use up the memory of a small node. An exit would end
-them too, but it would also cost the cluster a voter.
+A connection is admitted with room to receive, but the store may grow into that room later. If hundreds then upload at
+once, they use up the memory of a small node. An exit would end them too, but it would also cost the cluster a voter.
 """
 
 from __future__ import annotations

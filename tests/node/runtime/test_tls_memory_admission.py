@@ -9,11 +9,12 @@ import pytest
 
 from paxoskv.net import tls_read_size
 from paxoskv.net.tls import Files
-from paxoskv.node.runtime import tls_memory_admission
+from paxoskv.node.runtime import memory, tls_memory_admission
 from paxoskv.node.runtime.certificate_reload import Credentials, TlsSettings
 from paxoskv.node.runtime.memory import Gauge, Limit
 from paxoskv.node.runtime.tls_memory_admission import (
     CONNECTION_BYTES,
+    RECEIVER_BYTES,
     SPARE_PLACES,
     TURN_S,
     UPLOADER_BYTES,
@@ -79,13 +80,11 @@ def test_a_container_is_not_charged_for_buffers_that_are_not_resident(monkeypatc
     assert sum(map(Admission(gauge, lambda: 0).admits, [Connection() for _ in range(1000)])) == admitted
 
 
-@pytest.mark.parametrize(
-    ("has_short_reads", "admitted"), [(True, [500, 500]), (False, [10 + SPARE_PLACES, SPARE_PLACES])]
-)
-async def test_without_short_reads_both_ports_keep_room_for_every_upload(
-    tmp_path, monkeypatch, has_short_reads, admitted
-):
-    room_bytes = reserved_bytes(False) + (10 + 2 * SPARE_PLACES) * UPLOADER_BYTES
+@pytest.mark.parametrize(("has_short_reads", "upload_bytes"), [(True, RECEIVER_BYTES), (False, UPLOADER_BYTES)])
+async def test_both_ports_keep_room_for_every_upload(tmp_path, monkeypatch, has_short_reads, upload_bytes):
+    """The first 3 connections of each port have long reads."""
+    room_bytes = reserved_bytes(False) + 6 * UPLOADER_BYTES + (10 + 2 * SPARE_PLACES - 6) * upload_bytes
+    monkeypatch.setattr(memory, "safe_quota", lambda limit_bytes: 4 * 3 * UPLOADER_BYTES)
     monkeypatch.setattr(tls_memory_admission, "reserved_bytes", lambda is_resident: reserved_bytes(False))
     monkeypatch.setattr(tls_memory_admission, "TURN_S", float("inf"))
     monkeypatch.setattr(Gauge, "spare_bytes", lambda gauge, wanted_bytes=0: room_bytes)
@@ -100,8 +99,8 @@ async def test_without_short_reads_both_ports_keep_room_for_every_upload(
 
     connections = [Connection() for _ in range(500)]
     with serve("clients") as first, serve("probes") as second:
-        assert [sum(map(one._admits, connections)) for one in (first, second)] == admitted
-        assert first._may_grow() is has_short_reads
+        assert [sum(map(one._admits, connections)) for one in (first, second)] == [10 + SPARE_PLACES, SPARE_PLACES]
+        assert not first._may_grow()
 
 
 def test_clients_that_come_back_reuse_the_memory_and_take_no_more(port):
