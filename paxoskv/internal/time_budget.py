@@ -73,7 +73,7 @@ class Budget:
         self._whole = whole
         self._is_always_first = is_urgent or rest > 0
         self._spent_s = self._rests_until_s = 0.0
-        self._waiting: deque[Callable[[], None]] = deque()
+        self._waiting: deque[Callable[[], object]] = deque()
         self._is_scheduled = False
 
     def spend(self, seconds: float) -> None:
@@ -86,7 +86,7 @@ class Budget:
         if self._spent_s > self._carried_s and not self._is_scheduled:
             self._schedule()
 
-    def defer(self, step: Callable[[], None], is_first: bool = False) -> None:
+    def defer(self, step: Callable[[], object], is_first: bool = False) -> None:
         """Call `step` when there is time, after all that was deferred before, or first. It has to `spend` its time."""
         (self._waiting.appendleft if is_first else self._waiting.append)(step)
         if not self._is_scheduled:
