@@ -113,6 +113,8 @@ def node_command(file: Path | None, **flags: str | bool | None) -> int:
     while True:
         with _as_failures():
             config = made(join(values, settings(), print_message, _waiting), file)
+        if not config.directory.is_absolute():
+            Path.cwd()  # If that was deleted, the error says so. The node would blame its disk.
         if config.insecure:
             print_message(_warning(config))
         started_on = directory_id(config.directory)

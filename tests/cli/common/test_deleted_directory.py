@@ -22,7 +22,10 @@ def command(call: Call, paxoskv_node, tmp_path: Path, monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize(
     "line",
-    ["simulate --seed 1 --save plan.json", "backup ../copy.db", "export --file keys", "txn script", "import keys"],
+    [
+        *("simulate --seed 1 --save plan.json", "backup ../copy.db", "export --file keys", "txn script", "import keys"),
+        "node --node 1 --cluster 1=127.0.0.1:1 --bootstrap --dir data",
+    ],
 )
 def test_a_relative_path_is_refused_with_the_reason(command: Call, line: str) -> None:
     outcome = command(*line.split())
