@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 import time
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -10,14 +9,16 @@ from contextlib import contextmanager, suppress
 from tempfile import SpooledTemporaryFile
 from typing import NamedTuple
 
+from msgspec import msgpack
+
 from paxoskv.cli.common.failures import UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.migration.import_parser import BadLine, Line
 from paxoskv.kv.operations import TTL_MS_MAX
 
-BATCH_KEYS = 60
-"""Keys per transaction. A transaction has at most 128 operations, and each key needs two."""
+BATCH_KEYS = 128
+"""Keys per transaction: as many as it may have operations."""
 
 BATCH_BYTES = 256 << 10
 
@@ -27,6 +28,8 @@ MEMORY_BYTES_MAX = 32 << 20
 LEASED = "with a lease or a TTL"
 """The reason for skipping a key that would become permanent."""
 _EXPIRED = "expired"
+
+_decode = msgpack.Decoder(tuple[float, list[Line]]).decode
 
 
 class ImportOptions(NamedTuple):
@@ -52,10 +55,13 @@ def chosen(lines: Iterable[Line], rules: ImportOptions, skipped: Counter[str]) -
             continue
         if not line.key.startswith(rules.strip):
             raise BadLine(line.number, f"key {shown(line.key)} does not begin with {shown(rules.strip)}")
-        key = rules.add + line.key[len(rules.strip) :]
+        key = rules.add + line.key.removeprefix(rules.strip)
         if not key:
             raise BadLine(line.number, f"key {shown(line.key)} is empty without its prefix")
-        yield line._replace(key=key, ttl_s=line.ttl_s if rules.keep_ttl else None)
+        line.key = key
+        if not rules.keep_ttl:
+            line.ttl_s = None
+        yield line
 
 
 def _why_skipped(line: Line, rules: ImportOptions) -> str | None:
@@ -82,29 +88,31 @@ def spooled(lines: Iterable[Line], skipped: Counter[str], progress: ProgressLine
     Raises: UsageFailure, and what reading the lines raises.
     """
     with SpooledTemporaryFile(MEMORY_BYTES_MAX, prefix="paxoskv-") as spool:
-        batch_count = key_count = 0
+        sizes: list[int] = []
+        key_count = 0
         for batch in _batches(lines):
             try:
-                pickle.dump((time.monotonic(), batch), spool)
+                sizes.append(spool.write(msgpack.encode((time.monotonic(), batch))))
                 spool.flush()
             except OSError as error:
                 with suppress(OSError):  # Closing tries the same write again, and its error would hide this one.
                     spool.close()
                 problem = f"cannot keep the keys in a temporary file: {error.strerror or error}"
                 raise UsageFailure(f"{problem}. Set TMPDIR to a writable directory with room for them") from None
-            batch_count += 1
             key_count += len(batch)
             progress.show(f"import: {key_count:,} keys read")
         spool.seek(0)
-        yield _aged((pickle.load(spool) for _ in range(batch_count)), skipped)  # noqa: S301 - we have written it
+        yield _aged((_decode(spool.read(size)) for size in sizes), skipped)
 
 
 def _aged(batches: Iterable[tuple[float, list[Line]]], skipped: Counter[str]) -> Iterator[list[Line]]:
     """Take the time since a batch was read off its TTLs, so that a slow input or cluster prolongs no key's life."""
     for read_s, batch in batches:
         waited_s = time.monotonic() - read_s
-        lines = (line if line.ttl_s is None else line._replace(ttl_s=line.ttl_s - waited_s) for line in batch)
-        alive = [line for line in lines if line.ttl_s is None or line.ttl_s > 0]
+        for line in batch:
+            if line.ttl_s is not None:
+                line.ttl_s -= waited_s
+        alive = [line for line in batch if line.ttl_s is None or line.ttl_s > 0]
         if len(alive) < len(batch):
             skipped[_EXPIRED] += len(batch) - len(alive)
         if alive:

@@ -5,15 +5,14 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from collections.abc import Iterable
 
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.migration.import_parser import BadLine, Line
-from paxoskv.client import Store, TxnResult, ops
-from paxoskv.client.ops import Operation
+from paxoskv.client import Entry, Store, ops
+from paxoskv.client.ops import Written
 from paxoskv.client.partial_writes import Tally
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.internal.advice import advice
@@ -30,7 +29,7 @@ LOST = {"lost_lease": "a lease or a time to live", "lost_flags": "flags in Consu
 class ImportWriter:
     """The running transactions of an import, and the results of the finished ones.
 
-    A key is created only if it is absent. Otherwise the store compares the values, so nothing is written twice and no
+    A key is created only if it is absent. Otherwise the store returns its value, so nothing is written twice and no
     other client's change is undone. counts: keys by outcome. kept: the first keys that have a different value.
     has_kept_ttls: whether the file gives a TTL to a key that was kept, so that its value may well be the same.
     """
@@ -44,7 +43,8 @@ class ImportWriter:
         self._kv = kv
         self._progress = progress
         self._began_s = time.perf_counter()  # On Windows, `monotonic` may not tick during a short import.
-        self._under_way: dict[asyncio.Task[None], list[Line]] = {}
+        self._under_way: dict[asyncio.Task[None], tuple[int, set[bytes]]] = {}
+        """The first line and the keys of each running batch."""
         self._open_lines: list[int] = []
         self._last_line = 0
 
@@ -57,7 +57,7 @@ class ImportWriter:
                     await self._take_finished(asyncio.FIRST_COMPLETED)
                 self._last_line = batch[-1].number
                 self._open_lines.append(batch[0].number)
-                self._under_way[asyncio.create_task(self._write(batch))] = batch
+                self._under_way[asyncio.create_task(self._write(batch))] = batch[0].number, keys
         finally:
             while self._under_way:
                 await self._take_finished(asyncio.ALL_COMPLETED)
@@ -74,16 +74,16 @@ class ImportWriter:
 
     def _is_under_way(self, keys: set[bytes]) -> bool:
         """Whether an earlier line with one of these keys is still being written. The last line must win."""
-        return any(line.key in keys for batch in self._under_way.values() for line in batch)
+        return any(not keys.isdisjoint(others) for _, others in self._under_way.values())
 
     async def _take_finished(self, when: str) -> None:
         """Wait for transactions. Raises: what one of them raised."""
         done, _ = await asyncio.wait(self._under_way, return_when=when)
         errors = [error for task in done if (error := task.exception())]
         for task in done:
-            batch = self._under_way.pop(task)
+            first_line, _ = self._under_way.pop(task)
             if task.exception() is None:
-                self._open_lines.remove(batch[0].number)
+                self._open_lines.remove(first_line)
         self.tally.note(errors)
         if errors:
             raise errors[0]
@@ -92,52 +92,50 @@ class ImportWriter:
 
     async def _write(self, batch: list[Line]) -> None:
         """Create the missing keys, and compare or overwrite the others."""
-        created = await self._each(batch, lambda line: ops.txn([ops.absent(line.key)], [_put(line)]))
-        self._count("created", created[True])
-        if not created[False]:
-            return
-        equal = await self._each(created[False], _is_there)
-        self.counts["unchanged"] += len(equal[True])
-        if self._overwrite and equal[False]:
-            await self._each(equal[False], lambda line: ops.txn((), [_put(line)]))
-            self._count("overwritten", equal[False])
+        created, different = [], []
+        for line, (is_written, found) in zip(batch, await self._put(batch, if_absent=True), strict=True):
+            if is_written:
+                created.append(line)
+            elif not _is_same(line, found):
+                different.append(line)
+        self._count("created", created)
+        self.counts["unchanged"] += len(batch) - len(created) - len(different)
+        if self._overwrite and different:
+            await self._put(different, if_absent=False)
+            self._count("overwritten", different)
         else:
-            self.counts["kept"] += len(equal[False])
-            self.kept += [line.key for line in equal[False]][: KEPT_SHOWN - len(self.kept)]
-            self.has_kept_ttls |= any(line.ttl_s is not None for line in equal[False])
+            self.counts["kept"] += len(different)
+            self.kept += [line.key for line in different][: KEPT_SHOWN - len(self.kept)]
+            self.has_kept_ttls |= any(line.ttl_s is not None for line in different)
 
     def _count(self, what: str, lines: list[Line]) -> None:
         self.counts[what] += len(lines)
         self.counts["lost_lease"] += sum(line.has_lease and line.ttl_s is None for line in lines)
         self.counts["lost_flags"] += sum(line.has_flags for line in lines)
 
-    async def _each(self, lines: list[Line], make: Callable[[Line], Operation[TxnResult]]) -> dict[bool, list[Line]]:
-        """Run a nested transaction for each line, all in one write. Return the lines grouped by success.
+    async def _put(self, lines: list[Line], *, if_absent: bool) -> tuple[Written, ...]:
+        """Put the keys in one transaction, and return the result of each.
 
-        If the nodes refuse the write, it is split in halves to find the line that is too large.
+        If the nodes refuse it, it is split in halves. That finds the line that is too large, and makes room in the
+        reply for the values that are already there.
         Raises: BadLine, PaxoskvError.
         """
         try:
-            results: Sequence[TxnResult] = (await self._kv.txn(then=[make(line) for line in lines])).results
+            puts = [ops.put(line.key, line.value, ttl_s=line.ttl_s, if_absent=if_absent) for line in lines]
+            results: tuple[Written, ...] = (await self._kv.txn(then=puts)).results
         except (TooLarge, BadRequest) as error:
             if len(lines) == 1:
                 raise BadLine(
                     lines[0].number, advice("key {} is refused: {}", shown(lines[0].key), message_of(error))
                 ) from None
             half = len(lines) // 2
-            first, second = await self._each(lines[:half], make), await self._each(lines[half:], make)
-            return {is_done: first[is_done] + second[is_done] for is_done in (True, False)}
-        # This is counted here, because the other half of a split write may still fail. A comparison has no results.
-        self.tally.written += sum(len(one.results) for one in results)
-        outcomes = list(zip(lines, results, strict=True))
-        return {is_done: [line for line, one in outcomes if one.succeeded is is_done] for is_done in (True, False)}
+            first = await self._put(lines[:half], if_absent=if_absent)
+            return first + await self._put(lines[half:], if_absent=if_absent)
+        # This is counted here, because the other half of a split write may still fail.
+        self.tally.written += sum(one.written for one in results)
+        return results
 
 
-def _put(line: Line) -> Operation[Any]:
-    return ops.put(line.key, line.value, ttl_s=line.ttl_s)
-
-
-def _is_there(line: Line) -> Operation[TxnResult]:
-    """Return a transaction that succeeds if the key has this value, and expires if it should."""
-    expiry = [] if line.ttl_s is None else [ops.lease(line.key, "!=", 0)]
-    return ops.txn([ops.value(line.key, "=", line.value), *expiry])
+def _is_same(line: Line, found: Entry | None) -> bool:
+    """Whether the key has the value of the line, and expires if it should."""
+    return found is not None and found.value == line.value and (line.ttl_s is None or found.lease != 0)

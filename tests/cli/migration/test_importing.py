@@ -13,6 +13,7 @@ import pytest
 
 from paxoskv.cli.migration import exporting, import_batches, import_writer
 from paxoskv.errors import Compacted
+from paxoskv.kv.limits import KvLimits
 from tests.cli.conftest import Shell, feed
 
 
@@ -89,6 +90,20 @@ async def test_import_keeps_existing_values_unless_overwrite_is_given(shell: She
     replaced = await shell("import", path, "--overwrite")
     assert (replaced.code, replaced.out) == (0, b"1 unchanged, 1 overwritten\n")
     assert shell.value(b"b") == b"2"
+
+
+async def test_existing_values_need_not_fit_in_one_reply(shell: Shell, tmp_path: Path) -> None:
+    """A put that finds its key returns the value."""
+    shell.seed({b"k%d" % number: bytes(KvLimits().reply_bytes_max // 2) for number in (1, 2, 3)})
+    path = written(tmp_path / "f", {f"k{number}": "v" for number in range(5)})
+    assert (await shell("import", path)).out == b"2 created, 3 kept\n"
+    assert (await shell("import", path, "--overwrite")).out == b"2 unchanged, 3 overwritten\n"
+
+
+async def test_a_transaction_is_filled_with_keys(shell: Shell, tmp_path: Path) -> None:
+    keys = {f"k{number}": "v" for number in range(KvLimits().txn_operations_max)}
+    assert (await shell("import", written(tmp_path / "f", keys))).code == 0
+    assert shell.nodes[0].store.machine.revision == 1
 
 
 async def test_the_last_line_of_a_key_counts(shell: Shell, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
