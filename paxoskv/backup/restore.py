@@ -25,7 +25,7 @@ from paxoskv.kv.state.initial_state import founding_head
 from paxoskv.paxos.ballot import Ballot
 from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoint_framing import Head
-from paxoskv.storage.checkpoints import Checkpoints
+from paxoskv.storage.checkpoints import NEWEST, Checkpoints
 from paxoskv.storage.data_directory import (
     UNFINISHED_NAME,
     check_finished,
@@ -46,10 +46,12 @@ async def found_node(
     limits: KvLimits,
     revision: int,
     token: str | None = None,
+    sibling: Path | None = None,
 ) -> None:
     """Create the data directory of one founding member. All members get the same state.
 
     revision: where the new cluster starts. token: its secret token, or None to omit the users.
+    sibling: the directory of a member that was just founded with the same arguments. Its state is copied.
     The journal is created first. It names the checkpoint that it continues, and no node starts without that checkpoint.
     Raises: BackupDamaged, StorageError.
     """
@@ -59,7 +61,11 @@ async def found_node(
     with DirectoryLock(directory):
         create_journal(directory, Identity.new(cluster, node), head)
         rights = Permissions() if token is None else backup.rights.inherited(token.encode())
-        await Checkpoints(Folder(directory)).save(head, _pieces(backup, limits, rights, cluster, revision))
+        if sibling is None:
+            pieces = _pieces(backup, limits, rights, cluster, revision)
+        else:
+            pieces = Checkpoints(Folder(sibling)).read(NEWEST)
+        await Checkpoints(Folder(directory)).save(head, pieces)
 
 
 async def _pieces(

@@ -25,6 +25,11 @@ def mix(digest: int, number: int) -> int:
     return spread ^ spread >> 29
 
 
+def _unmixed(digest: int) -> int:
+    """Return the sum of the two arguments for which `mix` has returned `digest`."""
+    return (digest ^ digest >> 29 ^ digest >> 58) * pow(_ODD, -1, MASK + 1) & MASK
+
+
 def of_record(key: bytes, value: bytes, created: int, modified: int, version: int, lease: int) -> int:
     """Return the digest of one record. Changing one byte, or one bit of a number, changes it.
 
@@ -44,3 +49,11 @@ def of_state(history: int, *numbers: int) -> str:
     for number in numbers:
         history = mix(history, number)
     return f"{history:016x}"
+
+
+def first_number(state: str, history: int, *others: int) -> int:
+    """Return the only `number` for which `of_state(history, number, *others)` is `state`. Raises: ValueError."""
+    digest = int(state, 16) & MASK
+    for number in (*reversed(others), history):
+        digest = _unmixed(digest) - number & MASK
+    return digest

@@ -37,7 +37,7 @@ def explained(path: Path) -> Iterator[None]:
 
 @contextmanager
 def opened(path: Path, command: str) -> Iterator[Backup]:
-    """Yield the verified backup in a file, or for - on standard input. Errors are `explained`. Raises: Failure.
+    """Yield the backup in a file, or for - on standard input. Errors are `explained`. Raises: Failure.
 
     command: the paxoskv command that was given `path`.
     """

@@ -88,6 +88,7 @@ def configuration_of(path: Path, file: Path | None, node: int) -> NodeConfig | N
 
 def _show_backup(path: Path, as_json: bool) -> int:
     with opened(path, "inspect") as backup:
+        backup.check_keys()
         facts = asdict(backup.facts)
     if as_json:
         print_document({"kind": "backup", "file": str(path), "size_bytes": backup.size_bytes, **facts, "sound": True})

@@ -98,13 +98,13 @@ def restore_command(
             config = _founder(backup, {"dir": None if directory is None else str(directory), **founder}, file)
             first = _first_revision(backup, revision, is_whole_cluster=len(config.cluster) == 1)
             with whole_or_nothing(config.directory, COMMAND):
-                asyncio.run(_found(backup, without_users, first, config))
+                asyncio.run(_found(backup, without_users, first, [], config))
                 save_charter(config.directory / RESTORED_NAME, config)
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
             following = "when all nodes are restored, start them without --bootstrap"
         else:
             first = _first_revision(backup, revision, is_whole_cluster=True)
-            found = partial(_found, backup, without_users, first)
+            found = partial(_found, backup, without_users, first, [])
             layout = _local(directory or Path(DEFAULT_DIRECTORY), nodes, base_port, found)
             config = create_and_preflight.read_config(layout, 1)
             count = len(layout.nodes)
@@ -165,6 +165,10 @@ def _founder(backup: Backup, flags: dict[str, str | None], file: Path | None) ->
     return config
 
 
-async def _found(backup: Backup, without_users: bool, revision: int, config: NodeConfig) -> None:
-    token = None if without_users else config.cluster_token
-    await found_node(backup, config.directory, config.cluster_id, config.node, config.kv_limits, revision, token)
+async def _found(backup: Backup, without_users: bool, revision: int, founded: list[Path], config: NodeConfig) -> None:
+    """Create a member, and add its directory to `founded`, those of its cluster so far."""
+    token, sibling = None if without_users else config.cluster_token, founded[0] if founded else None
+    await found_node(
+        backup, config.directory, config.cluster_id, config.node, config.kv_limits, revision, token, sibling
+    )
+    founded.append(config.directory)

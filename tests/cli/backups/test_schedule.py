@@ -105,7 +105,7 @@ def test_a_first_run_that_fails_while_the_cluster_works_is_reported(run, tmp_pat
     def fail(*_: object) -> None:
         raise error
 
-    monkeypatch.setattr(writer, "check_contents", fail)
+    monkeypatch.setattr(writer.Backup, "check_keys", fail)
     (tmp_path / "2020-01-01T030000.db").touch()
     failed = run(f"backup --keep-days 1 {tmp_path}")
     assert (failed.code, os.listdir(tmp_path)) == (code, ["2020-01-01T030000.db"])
