@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -38,7 +38,6 @@ from paxoskv.cli.common.output import (
     print_result,
 )
 from paxoskv.client import CasResult, Client, Consistency, Event, GetResult, PutResult
-from paxoskv.errors import PermissionDenied
 from paxoskv.kv.operations import NUMBER_MAX
 
 _ttl = click.option("--ttl", "ttl_s", type=Seconds(min=0, min_open=True), help="Time to live of KEY.")
@@ -107,7 +106,7 @@ def put_command(
     "--base64",
     "is_base64",
     is_flag=True,
-    help="Print the value as base64. If KEY itself is given in base64, the value is printed unencoded.",
+    help="Print the value as base64. With --raw, KEY is in base64 instead.",
 )
 @click.option("--wait", "wait_s", type=Seconds(0, 1e9), default=0, help="Wait up to SECONDS for KEY to exist.")
 @click.option("--default", metavar="VALUE", help="If KEY does not exist, print VALUE as given, and exit with code 0.")
@@ -142,11 +141,9 @@ def get_command(
     check_raw(is_raw, client.as_json)
     if wait_s and revision is not None:
         raise click.UsageError("Give --wait or --revision, not both.")
-    names = _names(key, is_base64, is_raw)
+    name, encoded = to_bytes(key, is_base64 and is_raw), is_base64 and not is_raw
     options = {"consistency": consistency, "revision": revision, "min_revision": min_revision}
-    name, result = perform(client, lambda kv: _get(kv, names, options, wait_s), wait=not wait_s)
-    # --base64 applies to the key or to the value, never to both. If the key was used as typed, it is the value.
-    encoded = is_base64 and name == os.fsencode(key)
+    result = perform(client, lambda kv: _get(kv, name, options, wait_s), wait=not wait_s)
     fallback = None if default is None else os.fsencode(default)
     if client.as_json:
         print_document(_get_document(name, result, encoded, fallback))
@@ -161,55 +158,19 @@ def get_command(
     return DONE
 
 
-def _names(key: str, is_base64: bool, is_raw: bool) -> list[bytes]:
-    """Return the keys that the argument `key` may mean, the likeliest first. Usually there is only one.
+async def _get(kv: Client, key: bytes, options: Mapping[str, Any], wait_s: float) -> GetResult | Event:
+    """Read a key.
 
-    `get --base64` has two meanings. Scripts use it to say that the key is encoded, and people use it with a plain key
-    to have the value encoded. So a key that is valid base64 is tried decoded first, and then as typed. With --raw the
-    value is never encoded, which leaves only the first meaning.
-    Raises: UsageError.
-    """
-    if not is_base64 or is_raw:
-        return [to_bytes(key, is_base64)]
-    with suppress(click.UsageError):
-        return [to_bytes(key, True), to_bytes(key, False)]
-    return [to_bytes(key, False)]
-
-
-async def _get(
-    kv: Client, names: Sequence[bytes], options: Mapping[str, Any], wait_s: float
-) -> tuple[bytes, GetResult | Event]:
-    """Read the first of `names` that exists, and return that key with the result.
-
-    If `wait_s` is not 0 and no key exists, wait that long for one to be created. The result is then the event that
-    created it. When the time is up, the keys are read once more.
+    If `wait_s` is not 0 and the key does not exist, wait that long for it. The result is then the event that created
+    it. When the time is up, the key is read once more.
     """
     if wait_s:
-        from paxoskv.cli.data.wait_for_key import wait_for_any  # imported late, so that a plain `get` starts faster
+        from paxoskv.cli.data.wait_for_key import wait_for_key  # imported late, so that a plain `get` starts faster
 
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
-                return await wait_for_any(kv, names, lambda: _first(kv, names, options))
-    return await _first(kv, names, options)
-
-
-async def _first(kv: Client, names: Sequence[bytes], options: Mapping[str, Any]) -> tuple[bytes, GetResult]:
-    """Return the first key that exists and its result, or the first key if none exists.
-
-    A key that the user may not read is skipped. Raises: PermissionDenied if that leaves none.
-    """
-    results: list[tuple[bytes, GetResult]] = []
-    for name in names:
-        try:
-            result = await kv.get(name, **options)
-        except PermissionDenied:
-            if name == names[-1] and not results:
-                raise
-            continue
-        if result.entry is not None:
-            return name, result
-        results.append((name, result))
-    return results[0]
+                return await wait_for_key(kv, key, options)
+    return await kv.get(key, **options)
 
 
 @click.command("cas")

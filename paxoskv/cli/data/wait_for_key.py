@@ -4,32 +4,29 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
+from typing import Any
 
 from paxoskv.client import Client, Event, GetResult
 from paxoskv.client.calls.watches import retried
-from paxoskv.errors import Compacted, Overloaded, PermissionDenied
+from paxoskv.errors import Compacted, Overloaded
 
 _RETRY_S = 0.2
 
 
-async def wait_for_any(
-    kv: Client, keys: Sequence[bytes], read: Callable[[], Awaitable[tuple[bytes, GetResult]]]
-) -> tuple[bytes, GetResult | Event]:
-    """Return one of `keys` as soon as it exists, with its read or its event. This waits through any outage.
+async def wait_for_key(kv: Client, key: bytes, options: Mapping[str, Any]) -> GetResult | Event:
+    """Return the read or the event of `key` as soon as it exists. This waits through any outage.
 
-    read: returns a key that exists, or else the earliest of its reads. The watches begin right after that read, so
-    they also report a key that is deleted again at once.
+    options: those of the read. The watch begins right after it, so it also reports a key that is deleted again at once.
     """
     while True:
         with _without_log():
-            key, result = await retried(read)
+            result = await retried(lambda: kv.get(key, **options))
         if result.entry is not None:
-            return key, result
+            return result
         with suppress(Compacted):  # the changes since the read are gone, so only another read can tell
-            event = await _first_put(kv, keys, result.revision + 1)
-            return event.key, event
+            return await _next_put(kv, key, result.revision + 1)
         await asyncio.sleep(_RETRY_S)  # a stale read may return the same revision again
 
 
@@ -42,26 +39,6 @@ def _without_log() -> Iterator[None]:
         yield
     finally:
         logger.removeHandler(handler)
-
-
-async def _first_put(kv: Client, keys: Sequence[bytes], revision: int) -> Event:
-    """Return the first put of any of `keys` that arrives, from `revision` on.
-
-    Raises: Compacted; PermissionDenied if the user may read none of them.
-    """
-    tasks = [asyncio.create_task(_next_put(kv, key, revision)) for key in keys]
-    try:
-        allowed = list(tasks)
-        while True:
-            done, _ = await asyncio.wait(allowed, return_when=asyncio.FIRST_COMPLETED)
-            first = min(done, key=tasks.index)
-            allowed.remove(first)
-            if not (allowed and isinstance(first.exception(), PermissionDenied)):
-                return first.result()
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
 
 
 async def _next_put(kv: Client, key: bytes, revision: int) -> Event:

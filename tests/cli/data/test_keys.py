@@ -76,18 +76,17 @@ async def test_get_prints_a_value_as_base64(shell: Shell) -> None:
     assert (absent.code, absent.out) == (1, b"")
 
 
-async def test_a_key_in_base64_still_gets_its_value_as_it_is(shell: Shell) -> None:
-    """What scripts relied on before values were encoded."""
-    shell.seed({b"\xfe": b"\xff\n", b"/g==": b"in the way"})
-    assert (await shell("get", "/g==", "--base64")).out == b"\xff\n\n"
+async def test_get_decodes_its_key_only_with_raw(shell: Shell) -> None:
+    shell.seed({b"\xfe": b"\xff\n", b"/g==": b"typed", b"app": b"v"})
+    assert (await shell("get", "/g==", "--base64")).out == b"dHlwZWQ=\n"
     assert (await shell("get", "/g==", "--base64", "--raw")).out == b"\xff\n"
-    assert (await shell("get", "/g==", "--base64", "-o", "json")).document["value_base64"] == "/wo="
+    assert (await shell("get", "YXBw", "--base64")).code == 1
 
 
 async def test_bytes_that_are_not_text_are_base64_in_json(shell: Shell) -> None:
     shell.seed({b"\xfe": b"\xff\x00"})
     key = base64.b64encode(b"\xfe").decode()
-    document = (await shell("get", key, "--base64", "-o", "json")).document
+    document = (await shell("get", "\udcfe", "-o", "json")).document
     assert document["key_base64"] == key
     assert document["value_base64"] == base64.b64encode(b"\xff\x00").decode()
     assert not {"key", "value"} & document.keys()

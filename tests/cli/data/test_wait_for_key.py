@@ -88,7 +88,7 @@ async def test_base64_waits_for_both_keys_that_it_may_mean(shell: Shell, key: by
 @pytest.fixture
 def time_ends_at_the_watch(monkeypatch: pytest.MonkeyPatch) -> None:
     """The wait runs out right after its first read, however slow the machine is."""
-    monkeypatch.setattr("paxoskv.cli.data.wait_for_key._first_put", AsyncMock(side_effect=TimeoutError))
+    monkeypatch.setattr("paxoskv.cli.data.wait_for_key._next_put", AsyncMock(side_effect=TimeoutError))
 
 
 @pytest.mark.usefixtures("time_ends_at_the_watch")
@@ -145,19 +145,7 @@ async def test_nobody_can_wait_for_a_past_revision(shell: Shell) -> None:
     assert (done.code, "not both" in done.err) == (2, True)
 
 
-@pytest.mark.parametrize(("key", "printed"), [(b"YXBw", b"dg==\n"), (b"app", b"v\n")], ids=["as typed", "decoded"])
-async def test_base64_skips_the_name_that_the_user_may_not_read(shell: Shell, key: bytes, printed: bytes) -> None:
-    def only_the_key(connection, request):
-        (serve if key in request else refuse(protocol.DENIED))(connection, request)
-
-    shell.nodes[0].always |= {"get": only_the_key, "watch": only_the_key}
-    assert await shell("get", "YXBw", "--base64", "--default", "d") == Outcome(0, b"d\n", "")
-    task = await waiting(shell, "YXBw", "--base64", watches=2)
-    shell.seed({key: b"v"})
-    assert await task == await shell("get", "YXBw", "--base64") == Outcome(0, printed, "")
-
-
 @pytest.mark.parametrize("denied", ["get", "watch"])
-async def test_base64_is_denied_if_the_user_may_read_neither_name(shell: Shell, denied: str) -> None:
+async def test_a_key_that_the_user_may_not_read_is_not_waited_for(shell: Shell, denied: str) -> None:
     shell.nodes[0].always[denied] = refuse(protocol.DENIED)
-    assert (await shell("get", "YXBw", "--base64", "--wait", "1m", "--default", "d")).code == 77
+    assert (await shell("get", "k", "--wait", "1m", "--default", "d")).code == 77
