@@ -13,6 +13,6 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
   `dialling`, `addresses`, `flow_control` (for large values), `transfer_send_window` (keeps a long link busy),
   `in_flight_writes_limit` (of open writes).
 - Security: `tls`, `tls_handshake_throttle`, `certificate_names`, `tls_revalidation` (certificate expiry),
-  `certificate_lifetimes` (when to renew), `pem_files` (mistakes in files), `tls_write_buffering` (writing and closing),
+  `certificate_lifetimes` (when to renew), `pem_files` (blocks in files), `tls_write_buffering` (writing and closing),
   `tls_read_size`, `revoked_keys`, `public_keys` (their format), `passwords`.
 """

@@ -11,7 +11,7 @@ import re
 from hashlib import sha256
 from typing import NamedTuple
 
-from paxoskv.net.pem_files import kind_of_first, without_whitespace
+from paxoskv.net.pem_files import without_whitespace
 
 _BIT_STRING, _OBJECT_IDENTIFIER, _SEQUENCE, _VERSION = 0x03, 0x06, 0x30, 0xA0
 _FIELDS_BEFORE_KEY = 5
@@ -94,14 +94,7 @@ def fingerprints_in(content: bytes) -> frozenset[bytes]:
             break
         at = match.end()
     if at < len(text):
-        raise ValueError(_mistake_at(text, at))
+        line = 1 + text.count(b"\n", 0, at)
+        rule = "It may hold only whole PUBLIC KEY blocks, as `paxoskv certs revoke` writes them, and comments after #"
+        raise ValueError(f"is damaged at line {line}: copy it again. {rule}")
     return frozenset(found)
-
-
-def _mistake_at(text: bytes, at: int) -> str:
-    line = 1 + text.count(b"\n", 0, at)
-    if text.startswith(b"-----BEGIN RSA PUBLIC KEY", at):
-        return f"has a key in the format PKCS #1 in line {line}: convert it with `openssl rsa -RSAPublicKey_in -pubout`"
-    if (kind := kind_of_first(text[at:])) and not text.startswith(b"-----BEGIN PUBLIC KEY", at):
-        return f"has {kind} in line {line}, not a public key: remove it, and use `paxoskv certs revoke`"
-    return f"is damaged at line {line}: copy it again. It may hold only whole PUBLIC KEY blocks, and comments after #"

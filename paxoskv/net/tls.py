@@ -118,8 +118,7 @@ def _load(context: ssl.SSLContext, files: Files) -> ssl.SSLContext:
         try:
             context.load_verify_locations(paths[files.ca])
         except (ssl.SSLError, ValueError):
-            problem = f"{files.ca} {pem_files.why_no_certificate(read_file(paths[files.ca]))}"
-            raise BadCertificates(problem, may_pass=True) from None
+            raise BadCertificates(f"{files.ca} {pem_files.not_pem(pem_files.CERTIFICATE)}", may_pass=True) from None
         if files.cert is None or files.key is None:
             return context
         try:
@@ -137,21 +136,14 @@ def _why_no_pair(cert: Path, key: Path, paths: Mapping[Path, Path], error: ssl.S
     paths: where OpenSSL has read each file.
     """
     for file, wanted in (cert, pem_files.CERTIFICATE), (key, pem_files.KEY):
-        if mistake := pem_files.mistake_in(read_file(paths[file]), wanted):
-            return f"{file} {mistake}"
+        if not pem_files.is_pem(read_file(paths[file]), wanted):
+            return f"{file} {pem_files.not_pem(wanted)}"
     if error.reason in ("EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"):
         return f"{cert} is not accepted: {_TOO_WEAK}"
     if error.reason not in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
         return f"{cert} and {key} are not a certificate and its key in PEM: one of them is damaged, so copy both again"
-    if pem_files.begins_with_authority(read_file(paths[cert])):
-        return f"{cert} is in the wrong order: put the certificate of {key} first, and those of the CAs after it"
-    return f"{key} is not the key of the certificate in {cert}: use the two files that were made together"
-
-
-def mistake_in(file: Path) -> str | None:
-    """Return what is wrong with a file of certificates, if anything, and the remedy. Raises: BadCertificates."""
-    mistake = pem_files.mistake_in(read_file(file), pem_files.CERTIFICATE)
-    return mistake and f"{file} {mistake}"
+    remedy = "use the two files that were made together, and put the certificates of any CAs last"
+    return f"{key} is not the key of the certificate in {cert}: {remedy}"
 
 
 def certificates_in(file: Path) -> frozenset[bytes]:

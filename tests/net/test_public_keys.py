@@ -69,7 +69,7 @@ def test_anything_but_keys_and_comments_is_refused():
         (LIST[:100], "damaged at line 2"),
         (b"404 Not Found", "damaged at line 1"),
         (LIST.replace(b"\n", b" "), "damaged at line 1"),
-        (LIST.replace(b"PUBLIC KEY", b"CERTIFICATE"), "a certificate in line 2"),
+        (LIST.replace(b"PUBLIC KEY", b"CERTIFICATE"), "damaged at line 2"),
         (LIST.decode().encode("utf-16"), "UTF-16"),
         (to_pem(encoded(KEYS[0]) + encoded(KEYS[1])).encode(), "damaged"),
         (to_pem(encoded(KEYS[0])[:-1]).encode(), "damaged"),
