@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from paxoskv.internal.text_encoding import TYPOGRAPHIC_QUOTES, check_quotes
+from paxoskv.internal.input_hints import TYPOGRAPHIC_QUOTES, check_quotes
 
 _QUOTED = re.compile(r"""\\.|'[^']*+'|"[^"\\]*+(?:\\.[^"\\]*+)*+\"""", re.DOTALL)
 """The repetitions are possessive, because any other would keep some memory for each escaped character."""

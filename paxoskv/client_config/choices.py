@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxoskv.client_config.access import Access, BadEnvironment
 from paxoskv.internal.small_files import read_small
-from paxoskv.internal.text_encoding import to_utf8
+from paxoskv.internal.text_encoding import to_text
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -86,7 +86,7 @@ def read(directory: str | Path) -> Choices | None:
     """Read cluster.json in `directory`, or return None if there is none. Raises: BadEnvironment."""
     file = os.path.join(directory, FILE_NAME)
     try:
-        stored = json.loads(to_utf8(read_small(file)))
+        stored = json.loads(to_text(read_small(file)))
     except (FileNotFoundError, NotADirectoryError):
         return None
     except OSError as error:

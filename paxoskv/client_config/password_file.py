@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.internal.text_encoding import NotText, to_utf8
+from paxoskv.internal.text_encoding import NotText, to_text
 
 _BYTES_MAX = 8 << 10
 """More than the longest password takes in any encoding. It keeps a wrong file, such as /dev/zero, from being read."""
@@ -21,7 +21,7 @@ def read_password(path: str) -> str:
     if len(data) > _BYTES_MAX:
         raise ValueError("is too large: it must hold only the password")
     try:
-        text = to_utf8(data).decode()
+        text = to_text(data)
     except NotText:
         raise ValueError("is not valid text: save it as UTF-8") from None
     password = text.removesuffix("\n").removesuffix("\r")

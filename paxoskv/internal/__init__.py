@@ -2,6 +2,7 @@
 
 - What differs between Windows and Unix: `systems`.
 - Encoding and decoding: `msgpack_encoder`, `untrusted_input`, `durations`, `text_encoding` and `letter_case`.
+- Slips in typed text: `input_hints`.
 - A node's time and memory: `time_budget`, `memory_budget`, `upload_budget`, `request_budgets` and `gc_tuning`.
 - Measuring: `histogram` and `tcp_progress`.
 - Starting processes: `python_command` and `launch_method`.

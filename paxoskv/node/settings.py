@@ -9,8 +9,9 @@ from typing import Any, NamedTuple, NoReturn
 
 from paxoskv.errors import PaxoskvError
 from paxoskv.internal.durations import parse_seconds
+from paxoskv.internal.input_hints import toml_hint
 from paxoskv.internal.small_files import read_small
-from paxoskv.internal.text_encoding import NotText, to_utf8, toml_hint
+from paxoskv.internal.text_encoding import NotText, to_text
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.members import NODE_MAX
 from paxoskv.net.addresses import shown_address, split_address
@@ -129,7 +130,7 @@ def parse(origin: str, setting: Setting, text: str) -> Any:
 def read_toml(file: Path, settings: Iterable[Setting]) -> dict[str, Any]:
     """Return the values in `file`, by key and checked one by one. Raises: ConfigError."""
     try:
-        text = to_utf8(read_small(file)).decode()
+        text = to_text(read_small(file))
     except OSError as error:
         raise ConfigError(f"cannot read configuration {file}: {error.strerror or error}") from None
     except NotText as error:

@@ -18,7 +18,7 @@ from paxoskv.cli.data.txn import json_parser, results, text_parser
 from paxoskv.cli.data.txn.operation_fields import Plan
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.internal.advice import advice
-from paxoskv.internal.text_encoding import NotText, bounded_lines, to_utf8
+from paxoskv.internal.text_encoding import NotText, to_text, utf8_lines
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX
 
 _JSON = re.compile(rb"\s*+(?:(?:#|//|```).*+\s*+)*+\{")
@@ -101,7 +101,7 @@ def _plan(file: str, interactive: bool) -> Plan:
     try:
         if interactive or (file == "-" and standard_input().isatty()):
             return _ask()
-        data = to_utf8(read_input("the transaction") if file == "-" else _read(Path(file)))
+        data = to_text(read_input("the transaction") if file == "-" else _read(Path(file))).encode()
     except NotText as error:
         raise BadRequest(f"{error}; write binary data as \\xHH in double quotes") from None
     return json_parser.parse(data) if _JSON.match(data) else text_parser.parse(data)
@@ -129,7 +129,7 @@ def _ask() -> Plan:
             except BadRequest as error:
                 print_message(advice("{}; try again", error))
         return plan
-    script = list(_answers(partial(next, bounded_lines(typed), b"")))
+    script = list(_answers(partial(next, utf8_lines(typed.readline), b"")))
     is_etcdctl = text_parser.is_for_etcdctl(line for _, line in script)
     for section, line in script:
         text_parser.add(plan, section, line, is_etcdctl)

@@ -18,7 +18,7 @@ from paxoskv.cli.common.output import escape, print_document, print_result, tabl
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.small_files import read_small
-from paxoskv.internal.text_encoding import to_utf8
+from paxoskv.internal.text_encoding import to_text
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, Result, Totals, draw, run_plan, run_seeds
 from paxoskv.verification.simulator.plans import plan_files
 from paxoskv.verification.simulator.plans.random_plans import draw_small
@@ -118,7 +118,7 @@ def parse_kinds(faults: str) -> Sequence[str]:
 def read_plan(path: Path) -> Plan:
     """Return the plan in a file. Raises: Failure."""
     try:
-        return plan_files.read_plan(to_utf8(read_small(path)).decode())
+        return plan_files.read_plan(to_text(read_small(path)))
     except (ValueError, RecursionError) as error:
         raise UsageFailure(f"{path} cannot be replayed: {error}") from None
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple, TextIO
 
-from paxoskv.internal.text_encoding import NotText, bounded_lines
+from paxoskv.internal.text_encoding import NotText, utf8_lines
 from paxoskv.verification.checker.events import (
     CAS,
     DELETE,
@@ -309,9 +309,9 @@ def read_history(path: str | Path) -> list[Operation]:
     """
     try:
         if str(path) == STANDARD_INPUT:
-            return parse_history(bounded_lines(sys.stdin.buffer))
+            return parse_history(utf8_lines(sys.stdin.buffer.readline))
         with Path(path).open("rb") as file:
-            return parse_history(bounded_lines(file))
+            return parse_history(utf8_lines(file.readline))
     except NotText as error:
         raise BadEvent(error.problem, error.line) from None
 

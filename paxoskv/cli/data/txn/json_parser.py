@@ -20,7 +20,7 @@ from paxoskv.cli.data.txn import operation_fields
 from paxoskv.cli.data.txn.operation_fields import Plan, TxnStep
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
-from paxoskv.internal.text_encoding import json_hint, unique_fields
+from paxoskv.internal.input_hints import json_hint, unique_fields
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.kv.limits import DEPTH_MAX
 

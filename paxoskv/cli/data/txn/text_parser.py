@@ -17,7 +17,7 @@ from paxoskv.client import ops
 from paxoskv.errors import BadRequest
 from paxoskv.internal.advice import advice
 from paxoskv.internal.durations import parse_seconds
-from paxoskv.internal.text_encoding import check_quotes
+from paxoskv.internal.input_hints import check_quotes
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.protocol import prefix_end
 
