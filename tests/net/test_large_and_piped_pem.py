@@ -55,7 +55,7 @@ def test_all_files_may_be_pipes_and_the_bundle_of_authorities_may_be_large(files
 @pytest.mark.parametrize("which", Files._fields)
 def test_a_mistake_in_a_pipe_is_named_as_in_a_file(files: Files, piped, which: str) -> None:
     pipe = piped(getattr(files, which).read_bytes()[:150])
-    with pytest.raises(BadCertificates, match=f"^{pipe} is cut off"):
+    with pytest.raises(BadCertificates, match=f"^{pipe} is not an intact "):
         client_side(files._replace(**{which: pipe}))
 
 

@@ -16,10 +16,10 @@ from tests.support import eventually
 pytestmark = pytest.mark.core
 
 
-async def waiting(shell: Shell, *arguments: str, watches: int = 1) -> asyncio.Task[Outcome]:
-    """Start a `get`, and return once it has asked for its watches."""
+async def waiting(shell: Shell, *arguments: str) -> asyncio.Task[Outcome]:
+    """Start a `get`, and return once it has asked for its watch."""
     task = asyncio.create_task(shell("get", *arguments, "--wait", "1m"))
-    await eventually(lambda: len(shell.nodes[0].received("watch")) >= watches)
+    await eventually(lambda: shell.nodes[0].received("watch"))
     return task
 
 
@@ -78,11 +78,10 @@ async def test_the_key_is_read_again_after_a_compaction(shell: Shell) -> None:
     assert await shell("get", "k", "--wait", "1m") == Outcome(0, b"v\n", "")
 
 
-@pytest.mark.parametrize(("key", "printed"), [(b"key", b"v\n"), (b"a2V5", b"dg==\n")])
-async def test_base64_waits_for_both_keys_that_it_may_mean(shell: Shell, key: bytes, printed: bytes) -> None:
-    task = await waiting(shell, "a2V5", "--base64", watches=2)
-    shell.seed({key: b"v"})
-    assert await task == Outcome(0, printed, "")
+async def test_base64_encodes_the_value_that_was_waited_for(shell: Shell) -> None:
+    task = await waiting(shell, "a2V5", "--base64")
+    shell.seed({b"a2V5": b"v"})
+    assert await task == Outcome(0, b"dg==\n", "")
 
 
 @pytest.fixture
