@@ -34,7 +34,7 @@ def test_a_key_is_listed_once_and_other_commands_warn_of_it(certs, pki):
 
 @pytest.mark.parametrize(
     ("file", "words"),
-    [("ca.pem", "a CA, which cannot"), ("ca.key", "a private key"), ("ana", "No such file"), ("torn", "damaged")],
+    [("ca.pem", "a CA, which cannot"), ("ca.key", "not an intact"), ("ana", "No such file"), ("torn", "not an intact")],
 )
 def test_one_wrong_file_revokes_nothing(certs, pki, file, words):
     lines = (pki / "ca.pem").read_text().splitlines(keepends=True)

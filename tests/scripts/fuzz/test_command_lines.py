@@ -45,7 +45,7 @@ REFUSALS = {
         {"a": "", "file": ENDLESS_LINES},
         TOO_LARGE,
     ),
-    "a long block as a CA": ("get key --ca file", {"file": LONG_BLOCK}, "holds a public key"),
+    "a long block as a CA": ("get key --ca file", {"file": LONG_BLOCK}, "is not an intact certificate"),
     "an endless history in UTF-16": ("check file", {"file": ENDLESS_UTF_16}, "line 1"),
     "an endless certificate": ("certs show file", {"file": ENDLESS}, TOO_LARGE),
     "a huge local cluster": ("cluster status", {".paxoskv/cluster.json": HUGE}, TOO_LARGE),
