@@ -95,17 +95,6 @@ def ports() -> Iterator[PortLease]:
     lease.release()
 
 
-@pytest.fixture
-def untraced_afterward() -> Iterator[None]:
-    """Remove the wrappers that a traced client puts on the classes of all clients.
-
-    They set a context variable. A later simulation, whose tasks share one context, would leave it set in this process.
-    """
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("paxoskv.client.tracing.operations.setattr", patch.setattr, raising=False)
-        yield
-
-
 @pytest.fixture(scope="session", autouse=True)
 def session_mark() -> Iterator[str]:
     """Mark the processes of this session; at its end, kill those that are left and fail."""

@@ -10,6 +10,7 @@ from typing import Self
 from paxoskv.client.arguments import to_patience_s
 from paxoskv.client.caller_identity import BLOCKED
 from paxoskv.client.results import LeaseNumber
+from paxoskv.client.tracing.decorators import Subject, traced
 from paxoskv.client.transport.lease_keepalive import KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.transport.leases_in_use import GIVE_UP_S as GIVE_UP_S, Use
 from paxoskv.client.transport.request_multiplexer import IS_CLOSED
@@ -44,11 +45,15 @@ class Lease:
         self._kept: KeptLease | None = None
         self._was_given_up = False
 
+    def _subject(self) -> Subject:
+        return getattr(self._renew, "__self__", None), b"", b"lease"  # A mock of `keep_alive` has no view.
+
     def __repr__(self) -> str:
         if self._kept is None:
             return "<Lease, not entered>"
         return f"<Lease {self._kept.id} of {self._kept.ttl_s:g} s{', lost' if self._kept.is_lost else ''}>"
 
+    @traced("grant")
     async def __aenter__(self) -> Self:
         sent_s = self._now_s_at_entry()
         kept = self._keep(*await self._begin(), sent_s)
@@ -56,6 +61,7 @@ class Lease:
             kept.describe_loss = _why_lost
         return self
 
+    @traced("end")
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
@@ -66,6 +72,7 @@ class Lease:
         elif not await self.end():
             raise LeaseLost(_why_lost(self._entered()))
 
+    @traced("end")
     async def end(self, timeout_s: float | None = None) -> bool:
         """Revoke the lease. Return whether it was still alive, as far as is known before the timeout.
 
@@ -108,6 +115,7 @@ class Lease:
         finally:
             kept.lost.set()
 
+    @traced("detach")
     async def detach(self) -> None:
         """Renew the lease one last time and leave it alive, so that another program can take it over.
 

@@ -19,6 +19,7 @@ from paxoskv.client.calls.watches import WatchCalls, read_all
 from paxoskv.client.conflicts import Conflicts
 from paxoskv.client.results import Entry
 from paxoskv.client.steps import Operation
+from paxoskv.client.tracing.decorators import without_spans
 from paxoskv.client.unchecked_reads import OPEN_WORK, OpenWork, note_read, reading_for, reads_for_itself
 from paxoskv.client.warn_once import place_of
 from paxoskv.errors import Compacted, TooLarge
@@ -65,6 +66,7 @@ class Transaction:
         self._deleted: set[bytes] = set()
         self._work = OpenWork(kv._state)
 
+    @without_spans
     async def get(self, key: Text) -> bytes | None:
         """Return the value of `key`, or None if it does not exist. Raises: Compacted, which restarts the work."""
         name = to_key(key)
@@ -163,6 +165,7 @@ class Transaction:
             self._is_overtaken = True
             raise
 
+    @without_spans
     async def _entries(self, prefix: bytes) -> list[Entry]:
         """Return the entries of `scan`. One that the work has written has only its key and its value."""
         if prefix not in self._scanned:
@@ -192,6 +195,7 @@ class Transaction:
         return (await read_all(self._kv, where, revision=self._revision))[0] if self._revision else []
 
     @reads_for_itself
+    @without_spans
     async def _commit(self) -> bool:
         """Commit the writes if nothing that was read has changed. Return whether they were committed."""
         if not self._operations:

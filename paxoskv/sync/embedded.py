@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING
 
 from paxoskv.client.arguments import TracerProvider
 from paxoskv.client.client import REDIRECTIONS
+from paxoskv.client.tracing.spans import Tracer
 from paxoskv.sync.client import Client
-from paxoskv.sync.loop_thread import Link
+from paxoskv.sync.loop_thread import Link, is_on_loop_thread
 
 if TYPE_CHECKING:
     from paxoskv.embedded import client as aio
@@ -65,9 +66,7 @@ def serve(
         )
     )
     if tracer_provider is not None:
-        from paxoskv.sync.tracing import trace  # other programs need not have OpenTelemetry
-
-        trace(client, tracer_provider)
+        client._aio._tracer = Tracer(tracer_provider, is_on_loop_thread)
     return client
 
 

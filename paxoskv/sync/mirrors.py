@@ -14,8 +14,9 @@ from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.errors import PaxoskvError, Unavailable
 from paxoskv.sync.facade import Attribute, Bound, Part, entering, items_of, leaving
 from paxoskv.sync.lazy_connect import OpensOnUse
-from paxoskv.sync.loop_thread import Acquisition, Link, left
+from paxoskv.sync.loop_thread import Acquisition, Link, LoopThread, left
 from paxoskv.sync.store import Store, TypedStore, asyncio_store
+from paxoskv.sync.tracing import span_of, traced_as
 
 T = TypeVar("T")
 
@@ -51,6 +52,7 @@ class Cache(Bound[aio.Cache[EntryT, EventT]], EntriesByKey[EntryT], Generic[Entr
         """Return an iterator over all changes after this call. See `paxoskv.Cache.changes`."""
         return (self._aio._event(event) for event in items_of(self._running(), self._aio._undecoded_changes()))
 
+    @traced_as(aio.Cache.refreshed)
     def refreshed(self) -> Self:
         """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""
         self._running().call(self._aio.refreshed())
@@ -142,10 +144,12 @@ class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
         """Stop following the settings. They cannot be read until they are opened again."""
         self._close()
 
+    @traced_as(aio.Settings.refreshed)
     def refreshed(self) -> T:
         """Wait until every write that completed before this call has arrived. Return `current`. Raises: Unavailable."""
         return self._running().call(self._loaded().refreshed())
 
+    @traced_as(aio.Settings.update)
     def update(self, /, **values: Any) -> T:
         """Validate new values of fields, and store them in one revision. See `paxoskv.Settings.update`."""
         return self._running().call(self._of_this_process().update(**values))
@@ -173,13 +177,19 @@ class Settings(Part[aio.Settings[T]], OpensOnUse, Generic[T]):
         return self._aio
 
     def _connect(self, *, may_wait: bool) -> Link:
-        thread = self._running()
-        link = self._client_link()
+        link = None
+
+        def running() -> LoopThread:
+            nonlocal link
+            thread, link = self._running(), self._client_link()
+            self._aio = self._of_this_process()
+            if self._link is not None and self._link.thread is thread:
+                thread.call(self._aio.close())  # Its watch may have outlasted the previous connection.
+            return thread
+
+        opening = Acquisition(lambda: self._aio.__aenter__(), lambda entered: left(entered, None))
+        opening.call_within(span_of(aio.Settings.__aenter__, self._aio), running)
         assert link is not None, "a client that runs has a connection"
-        self._aio = self._of_this_process()
-        if self._link is not None and self._link.thread is thread:
-            thread.call(self._aio.close())  # Its watch may have outlasted the previous connection.
-        Acquisition(self._aio.__aenter__, partial(left, self._aio)).call(thread)
         return link
 
     def _disconnect(self, link: Link) -> None:

@@ -11,8 +11,6 @@ from paxoskv.embedded import node_supervisor
 from tests.client.traces import Traces
 from tests.embedded.conftest import serve
 
-pytestmark = pytest.mark.usefixtures("untraced_afterward")
-
 OPENTELEMETRY = "opentelemetry/instrumentation/auto_instrumentation"
 AGENTS = {
     "opentelemetry-instrument": (OPENTELEMETRY, "."),

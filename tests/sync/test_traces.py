@@ -18,8 +18,6 @@ from paxoskv import sync
 from tests.client.traces import Hook, Traces, break_provider
 from tests.sync.interrupts import PATIENCE_S, await_true
 
-pytestmark = pytest.mark.usefixtures("untraced_afterward")
-
 PERIOD_S = 10**6
 
 
@@ -44,7 +42,6 @@ def traces():
 
 @pytest.fixture
 def traced(node, traces):
-    paxoskv.connect(node.endpoint, tracer_provider=traces.provider)  # The loop now meets wrapped methods too.
     with sync.connect(node.endpoint, timeout_s=60, tracer_provider=traces.provider) as kv:
         assert "paxoskv client" in [thread.name for thread in threading.enumerate()]
         yield kv

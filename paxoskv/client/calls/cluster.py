@@ -7,6 +7,7 @@ from typing import Any
 from paxoskv.client.arguments import parse_endpoint, to_int
 from paxoskv.client.calls.base import Calls
 from paxoskv.client.results import TransferResult, WriteResult
+from paxoskv.client.tracing.decorators import traced
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.probe import status_at
 from paxoskv.client.transport.request import cause_of
@@ -18,12 +19,14 @@ from paxoskv.net.field_validation import NUMBER_MAX
 class ClusterCalls(Calls):
     """The current revision, the status of nodes, and leadership transfer."""
 
+    @traced("sync")
     async def sync(self) -> WriteResult:
         """Return the current revision, which includes every write that finished before this call."""
         deadline_s = self._deadline_s()
         answer = await self._state.keepalive.sync(deadline_s)
         return WriteResult(answer.revision, answer.slot, answer.ballot)
 
+    @traced("status")
     async def status(self, endpoint: str | None = None) -> dict[str, Any]:
         """Return the status of the node at `endpoint`, or by default of the node that this client is connected to."""
         if endpoint is not None:
@@ -31,6 +34,7 @@ class ClusterCalls(Calls):
         fields: dict[str, Any] = await self._read(reply_validation.status_answer, protocol.STATUS)
         return fields
 
+    @traced("transfer")
     async def transfer(self, node: int) -> TransferResult:
         """Transfer leadership to `node`, for example before restarting the leader. Do nothing if it already leads.
 

@@ -20,6 +20,7 @@ from paxoskv.client.results import (
     WriteResult,
 )
 from paxoskv.client.steps import range_options, scoped
+from paxoskv.client.tracing.decorators import traced
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.reply_validation import RangeAnswer
 from paxoskv.errors import BadRequest, Unavailable
@@ -34,6 +35,7 @@ _ANY: Revisions = (0, 0)
 class RangeCalls(Calls):
     """Reading, counting and deleting ranges, and compacting the history."""
 
+    @traced("range")
     async def range(
         self,
         prefix: Text | None = None,
@@ -75,6 +77,7 @@ class RangeCalls(Calls):
         options = range_options(descending, keys_only)
         return self._page(await self._ask(mode, where, limit, options, at, least, modified, created))
 
+    @traced("scan")
     async def scan(
         self,
         prefix: Text | None = None,
@@ -139,6 +142,7 @@ class RangeCalls(Calls):
             if continuation is None:
                 return
 
+    @traced("sorted_range")
     async def sorted_range(
         self,
         prefix: Text | None = None,
@@ -185,6 +189,7 @@ class RangeCalls(Calls):
         chosen = tuple(entry._replace(value=b"") if keys_only else entry for entry in entries[: wanted - 1])
         return SortedResult(chosen, total, len(entries) == wanted, at, slot, ballot)
 
+    @traced("count")
     async def count(
         self,
         prefix: Text | None = None,
@@ -212,6 +217,7 @@ class RangeCalls(Calls):
             count, resume = count + answer.matches, answer.resume
         return CountOfKeys(count, at, first.slot, first.ballot)
 
+    @traced("delete_range")
     async def delete_range(
         self,
         prefix: Text | None = None,
@@ -246,6 +252,7 @@ class RangeCalls(Calls):
         gone = reply_validation.entries(records, self._prefix)
         return DeleteRangeResult(deleted, bool(more), gone, revision, slot, ballot)
 
+    @traced("compact")
     async def compact(self, revision: int) -> WriteResult:
         """Discard the history before `revision`. It becomes the oldest revision that can be read.
 

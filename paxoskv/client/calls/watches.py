@@ -14,6 +14,7 @@ from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.events import Event
 from paxoskv.client.results import Continuation, Entries, Entry, GetResult
+from paxoskv.client.tracing.decorators import without_spans
 from paxoskv.client.watch import LastingRead, Resumable, Watch, next_batch
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.internal.untrusted_input import shown
@@ -105,6 +106,7 @@ class Observer(ABC, Generic[FoundT, T]):
     """
 
     def __init__(self, kv: WatchCalls, read: Callable[[], Awaitable[FoundT]]) -> None:
+        self._kv = kv
         self._read = read
         self._reading: LastingRead[FoundT] = LastingRead(kv._state)
         self._watch: Watch | None = None
@@ -126,6 +128,7 @@ class Observer(ABC, Generic[FoundT, T]):
     def _current(self) -> T:
         """Return the state."""
 
+    @without_spans
     async def _step(self) -> T:
         while True:
             try:
@@ -159,7 +162,6 @@ class KeyObserver(Observer[GetResult, Entry | None]):
 
     def __init__(self, kv: WatchCalls, key: bytes) -> None:
         super().__init__(kv, partial(kv.get, key))
-        self._kv = kv
         self._key = key
         self._entry: Entry | None = None
 
@@ -180,7 +182,6 @@ class _RangeObserver(Observer[tuple[list[Entry], int], Entries]):
 
     def __init__(self, kv: WatchCalls, where: Interval) -> None:
         super().__init__(kv, partial(read_all, kv, where))
-        self._kv = kv
         self._where = where
         self._entries: dict[bytes, Entry] = {}
 

@@ -17,6 +17,7 @@ from paxoskv.client.recipes.mirror import Mirror
 from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
+from paxoskv.client.tracing.decorators import Subject, traced
 from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, decode_entry, decode_event, is_data, store_of
 from paxoskv.client.watch import Resumable, Watch
 from paxoskv.errors import BadRequest, Compacted
@@ -86,9 +87,13 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         self._scope = b""
         """What the keys of the mirror have before the keys of this view."""
 
+    def _subject(self) -> Subject:
+        return self._kv, self._prefix, b"cache"
+
     def __repr__(self) -> str:
         return f"<Cache of {self._prefix!r}: {len(self._mirror._entries)} keys, as of revision {self.revision}>"
 
+    @traced("open")
     async def __aenter__(self) -> Self:
         await self._mirror.open(self._may_begin_empty)
         return self
@@ -143,6 +148,7 @@ class Cache(EntriesByKey[EntryT], Generic[EntryT, EventT]):
         view._typed = self._typed and self._typed.scoped(scope)
         return view
 
+    @traced("refreshed")
     async def refreshed(self) -> Self:
         """Wait until the cache includes every write that completed before this call. Raises: Unavailable."""
         await self._mirror.refresh()

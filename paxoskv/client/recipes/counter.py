@@ -6,6 +6,7 @@ from paxoskv.client.arguments import to_key, to_signed
 from paxoskv.client.calls.base import Text
 from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.store import Store
+from paxoskv.client.tracing.decorators import Subject, traced
 from paxoskv.errors import NotANumber
 from paxoskv.internal.untrusted_input import shown
 
@@ -17,13 +18,18 @@ class Counter:
         self._kv = to_store(kv)
         self._key = to_key(name)
 
+    def _subject(self) -> Subject:
+        return self._kv, self._key, b"counter"
+
     def __repr__(self) -> str:
         return f"<Counter {self._key!r}>"
 
+    @traced("add")
     async def add(self, by: int = 1) -> int:
         """Add `by`, which may be negative, and return the sum. Raises: NumberOverflow, NotANumber."""
         return (await self._kv.incr(self._key, by)).value
 
+    @traced("value")
     async def value(self) -> int:
         """Return the current value, which starts at 0. Raises: NotANumber."""
         raw = (await self._kv.get(self._key)).value
@@ -37,6 +43,7 @@ class Counter:
                 f"{shown(raw.decode(errors='backslashreplace'))}, which is not a decimal number"
             ) from None
 
+    @traced("set")
     async def set(self, value: int) -> None:
         """Set the counter to `value`."""
         await self._kv.put(self._key, str(to_signed("value", value)))
