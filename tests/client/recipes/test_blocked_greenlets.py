@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from paxoskv.sync import scheduler
+from paxoskv.sync import work_threads
 
 
 @pytest.mark.parametrize(("delay_s", "warnings"), [(0, 0), (1, 0), (600, 1)])
@@ -14,8 +14,8 @@ async def test_only_a_wait_of_seconds_is_logged_and_before_the_run_ends(monkeypa
         ended.get_loop().call_later(delay_s, ended.set_result, None)
         return ended
 
-    monkeypatch.setattr(scheduler, "in_thread", in_greenlet)
-    with scheduler._warning_if_blocked("the job", spawn=None):
+    monkeypatch.setattr(work_threads, "in_thread", in_greenlet)
+    with work_threads._warning_if_blocked("the job", spawn=None):
         await asyncio.sleep(60)
         assert len(caplog.messages) == warnings
     await asyncio.sleep(0)
