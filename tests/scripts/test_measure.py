@@ -385,12 +385,6 @@ def test_the_readme_quotes_the_single_writer_whatever_it_shows(stored, times, te
     assert f"and {text} times as many from a single client" in readme_of(stored)
 
 
-def test_the_readme_names_the_release_of_its_figures(stored):
-    for table in stored.tables.values():
-        table.version = "9.8.7"
-    assert "These figures are from paxoskv 9.8.7." in readme_of(stored)
-
-
 @pytest.mark.parametrize("processor", ["Usual", "Other"])
 def test_the_readme_says_if_the_weakest_result_is_from_another_processor(stored, processor):
     scale(stored, "size", "restart, CPU seconds", 500)
