@@ -2,12 +2,31 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
+import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
+from paxoskv.kv.validation import PREVIOUS_VERSION
+
 ROOT = Path(__file__).parents[1]
-PAGES = ("README.md", "CHANGELOG.md", *(f"docs/{path.name}" for path in sorted((ROOT / "docs").glob("*.md"))))
+_COMMITS = tomllib.loads((ROOT / "tests/released/commits.toml").read_text(encoding="utf-8"))
+_RELEASE = os.environ.get("MANUAL_OF_PREVIOUS_RELEASE") and _COMMITS[PREVIOUS_VERSION]
+"""The commit whose manual is read instead of this checkout's. Programs that follow it have to keep working."""
+
+
+def _git(*words: str) -> str:
+    return subprocess.check_output(["git", *words], cwd=ROOT, encoding="utf-8")
+
+
+_FILES = (
+    _git("ls-tree", "--name-only", f"{_RELEASE}:docs").split()
+    if _RELEASE
+    else [path.name for path in (ROOT / "docs").iterdir()]
+)
+PAGES = ("README.md", "CHANGELOG.md", *(f"docs/{name}" for name in sorted(_FILES) if name.endswith(".md")))
 _OPERATORS_GUIDE = ("deployment", "security", "backup", "operations", "monitoring", "troubleshooting")
 ON_THREE_MACHINES = tuple(f"docs/{name}.md" for name in (*_OPERATORS_GUIDE, "rare-cases", "repairs"))
 """The pages whose examples build on each other, in their order. `tests/cluster/test_three_machines.py` runs them."""
@@ -22,7 +41,7 @@ class Block(NamedTuple):
 
 
 def read(page: str) -> str:
-    return (ROOT / page).read_text(encoding="utf-8")
+    return _git("show", f"{_RELEASE}:{page}") if _RELEASE else (ROOT / page).read_text(encoding="utf-8")
 
 
 def blocks(page: str) -> list[Block]:

@@ -8,13 +8,13 @@ VERSION_NUMBER = "the version number"
 """Stands for paxoskv/version.py if nothing else in that file has changed."""
 
 _SHORT_TESTS = frozenset({"readme", "tests"})
-_PYTEST = _SHORT_TESTS | {"long", "root", "crowd", "hosts", "hosts-newest", "windows"}
-_MANUAL = _SHORT_TESTS | {"lint", "long", "previous", "windows"}
+_PYTEST = _SHORT_TESTS | {"long", "root", "crowd", "hosts", "hosts-newest", "windows", "previous"}
+_MANUAL = _SHORT_TESTS | {"lint", "long", "windows"}
 _TESTS_OF_SIMULATOR = _SHORT_TESTS | {"lint", "long", "mutants"}
 _SIMULATOR = _TESTS_OF_SIMULATOR | {"seeds", "slowness", "overload", "deploys", "progress", "fuzz", "previous"}
 """The fuzzer runs simulated nodes, `progress` uses the invariants, and the manual's examples run `simulate`."""
 _READERS = {
-    VERSION_NUMBER: _MANUAL | {"upgrade"},
+    VERSION_NUMBER: _MANUAL | {"upgrade", "previous"},
     "docs/proof.md": {"lint"},
     "docs/example/*": _MANUAL | {"hosts", "hosts-newest"},
     "docs/frameworks.md": _MANUAL | {"hosts", "hosts-newest"},
@@ -24,9 +24,8 @@ _READERS = {
     "*.md": _SHORT_TESTS | {"lint"},
     "paxoskv/verification/simulator/*": _SIMULATOR,
     "tests/verification/simulator/*": _TESTS_OF_SIMULATOR,
-    "tests/released/commits.toml": _PYTEST | {"upgrade", "previous"},
+    "tests/released/commits.toml": _PYTEST | {"upgrade"},
     "tests/*": _PYTEST | {"lint", "mutants", "progress"},
-    "scripts/release/previous.*": {"lint", "tests", "previous"},
     "scripts/release/readme.sh": _SHORT_TESTS,
     "scripts/release/steps.py": {"lint", "tests"},  # A step whose command has changed is out of date anyway.
 }

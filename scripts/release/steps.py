@@ -62,6 +62,7 @@ _AS_USER = "PAXOSKV_LONG_TESTS=1 PAXOSKV_REQUIRE_BROWSER=1 .ci/without-root --or
 _ON_OTHER_SQLITE = f"{_AS_USER} .ci/other-sqlite --or-fail"
 _AS_ROOT = "{ test $(id -u) = 0 || ! echo 'This step needs root.'; } && PAXOSKV_LONG_TESTS=1"
 _CROWD = "tests/cluster/test_crowd.py"
+_EXAMPLES = "tests/cluster/test_tutorial.py tests/*/test_manual.py"
 """Its TLS handshakes need all cores. Beside other long tests, a slow machine cannot finish them in time."""
 _SIMULATE = "nice -n 19 paxoskv simulate --first-seed $SEED"
 _PROGRESS = "nice -n 19 python -m tests.paxos.progress"
@@ -161,7 +162,11 @@ STEPS = {
         sample="--recipe Lock",
         full="--recipe Lock --recipe Queue.claim",
     ),
-    "previous": Step("busy", "The tests of the previous release", "python -m scripts.release.previous"),
+    "previous": Step(
+        "busy",
+        "The examples in the manual of the previous release",
+        f"{_AS_USER} env MANUAL_OF_PREVIOUS_RELEASE=1 python {_PYTEST} {_EXAMPLES}",
+    ),
     "mutants": Step("busy", "Mutants", "python -m scripts.mutants SIZE", sample="--recent --count 60"),
     "fuzz": Step(
         "busy",

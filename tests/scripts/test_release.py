@@ -20,7 +20,7 @@ from scripts.etcd.tools import program
 from scripts.mutants import generate
 from scripts.mutants.generate import changed_lines, spare_other_lines
 from scripts.mutants.report import summary
-from scripts.release import __main__ as release, branches, inputs, previous, steps, table
+from scripts.release import __main__ as release, branches, inputs, steps, table
 from scripts.release.attempts import Attempt
 from scripts.release.steps import Step
 from tests.manual import PAGES, ROOT, read
@@ -365,30 +365,6 @@ def test_a_suite_that_lacks_a_program_fails_only_in_a_release(options, code, tmp
     assert CliRunner().invoke(suites.main, options).exit_code == code
 
 
-def test_unlisted_failures_and_listed_successes_of_the_previous_release_are_reported():
-    outcomes = previous.read_outcomes("""<testsuite>
-        <testcase classname="" name="tests.test_import"><error/></testcase>
-        <testcase classname="tests.a" name="listed[1]"><failure/></testcase>
-        <testcase classname="tests.a" name="listed[2]"/>
-        <testcase classname="tests.a" name="partly[1]"><failure/></testcase>
-        <testcase classname="tests.a" name="partly[2]"><failure/></testcase>
-        <testcase classname="tests.a" name="mended"/>
-        <testcase classname="tests.a" name="slow"><skipped/></testcase>
-    </testsuite>""")
-    failure = previous.Failure("internal", "why", ["a.listed", "a.partly[1]", "a.mended", "a.slow"])
-    assert previous.find_surprises(outcomes, [failure]) == [
-        "a.partly: failed",
-        "test_import: failed",
-        "a.mended: passed, but is listed",
-    ]
-
-
-def test_the_changelog_names_every_corrected_result():
-    newest = " ".join(read("CHANGELOG.md").split("\n## ")[1].split())
-    corrected = [failure.reason for failure in previous.listed().failure if failure.kind == "corrected"]
-    assert [reason for reason in corrected if reason not in newest] == []
-
-
 @pytest.mark.parametrize(("taken", "code"), [(97, 1), (98, 0)])
 def test_too_few_branches_fail(taken, code):
     files = {"paxoskv/client/recipes/locks.py": {"summary": {"covered_branches": taken, "num_branches": 100}}}
@@ -417,18 +393,3 @@ def test_mutants_are_generated_for_the_lines_that_have_changed():
     assert lines == {2, 7, 8, 9}
     spared = spare_other_lines("a = (\n  1,\n  '''b\n  c''',\n)\n", lines).splitlines()
     assert [line.endswith("# pragma: no mutate") for line in spared] == [True, False, False, True, True]
-
-
-@pytest.mark.parametrize(
-    ("before", "after"),
-    [
-        ("from paxoskv.kv import a, c", "from paxoskv.kv.sub import b as a; from paxoskv.kv import c as c"),
-        ("from paxoskv.kv.a import (\n    Old as Mine,\n)", "from paxoskv.kv.sub.b import New as Mine"),
-        ("from paxoskv.kv import (\n    c,  # a comment\n)", "from paxoskv.kv import c as c"),
-        ("import paxoskv.kv.a as module", "import paxoskv.kv.sub.b as module"),
-        ("setattr('paxoskv.kv.a.LIMIT', 1)", "setattr('paxoskv.kv.sub.b.LIMIT', 1)"),
-        ("getLogger('paxoskv.kv.a')", "getLogger('paxoskv.kv.a')"),
-    ],
-)
-def test_the_tests_of_the_previous_release_follow_moved_modules_but_keep_their_loggers(before, after):
-    assert previous.follow_moves(before, {"kv.a": "kv.sub.b", "kv.a.Old": "kv.sub.b.New"}) == after
