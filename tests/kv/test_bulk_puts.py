@@ -12,6 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import APPLIED, DENIED, SESSION_EXPIRED
 from paxoskv.kv.state_machine import Machine
 from tests.kv.logs import FOUNDING, KEYS, new_permissions
+from tests.released.gapped_log import sessions_of
 from tests.support import seeds
 
 pytestmark = pytest.mark.core
@@ -72,7 +73,7 @@ def observed(seed, batches=batches):
         yield store.size_bytes, machine.changed_bytes, store.next_deadline_ms, list(store.leased(1))
         yield list(store.keys_between(b"", b"")), list(store.history._tombstones)
         yield list(store.history.walk(machine.compacted_revision + 1, machine.revision))
-        yield list(machine._sessions.held(is_old=True).sessions()), machine.reply_bytes
+        yield list(sessions_of(machine._sessions)), machine.reply_bytes
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -42,6 +42,13 @@ def reloaded(machine):
     return other
 
 
+def sessions_of(table):
+    """Yield each session with all its replies."""
+    for number, session in table._by_activity.items():
+        replies = ((seq, one if isinstance(one, tuple) else one.reply()) for seq, one in session.replies.items())
+        yield number, session.acked, session.active_ms, *replies
+
+
 def run(seed):
     """Yield a line for each slot: the codes of its replies, the digest, and a hash of the replies and the sessions."""
     random, machine, numbers = Random(seed), Machine(LIMITS), {}
@@ -52,7 +59,7 @@ def run(seed):
         batch += [commands.open_session()] * (slot % 20 == 1)
         replies = machine.apply(slot, commands.encode_batch(random.randrange(4), batch))
         table = machine.session_table
-        kept = list(table.held(is_old=True).sessions())
+        kept = list(sessions_of(table))
         totals = table.reply_bytes, table._tally.bare, table._tally.size_bytes
         state = sha256(repr((replies, kept, totals)).encode()).hexdigest()
         codes = " ".join(str(reply[0]) for reply in replies)

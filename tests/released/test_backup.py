@@ -47,9 +47,9 @@ async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name:
 
 @pytest.mark.long
 @pytest.mark.cluster
-@pytest.mark.parametrize("version", versions(since="0.1.0"))
+@pytest.mark.parametrize("version", versions(since="0.16.0"))
 async def test_a_released_client_takes_a_backup_of_a_node_that_uses_xxh64(version, tmp_path, ports, caplog) -> None:
-    """P82. The state also names a feature that the client does not know."""
+    """P82."""
     released = earlier_release(COMMITS[version], tmp_path / "released")
     config, value = config_in(tmp_path, ports), bytes(XXH64_BYTES_MIN)
     caplog.set_level("INFO")

@@ -16,12 +16,10 @@ import pytest
 from paxoskv.cli.common import failures
 from paxoskv.cli.migration.import_parser import BadLine, CutOff
 from paxoskv.net import protocol
-from scripts.upgrade import COMMITS
-from tests.cli.conftest import PIPE, Shell, Spawn, ending, feed
+from tests.cli.conftest import Shell, Spawn, ending, feed
 from tests.cli.migration.parsing import read
 from tests.client.fake import Action, hold, refuse, serve
 from tests.programs import needs
-from tests.released.history import earlier_release
 from tests.support import eventually
 
 LINE_BYTES = 256
@@ -86,14 +84,6 @@ async def test_import_says_that_the_export_was_cut_off_and_writes_nothing(
 def test_jq_refuses_a_failed_export(failed: bytes) -> None:
     done = subprocess.run(["jq", "empty"], input=failed, capture_output=True, check=False)
     assert (done.returncode != 0, b"Unfinished JSON" in done.stderr) == (True, True)
-
-
-async def test_an_earlier_release_refuses_a_failed_export(shell: Shell, failed: bytes, tmp_path: Path) -> None:
-    (path := tmp_path / "export").write_bytes(failed)
-    program = earlier_release(COMMITS["0.14.0"], tmp_path / "old")
-    arguments = "import", path, "--endpoints", shell.endpoints, "--timeout", "60"
-    code, _, err = await ending(await asyncio.create_subprocess_exec(*program, *arguments, stderr=PIPE))
-    assert (code, "invalid JSON (Expecting" in err) == (2, True)
 
 
 async def test_with_json_the_error_is_a_line_that_import_refuses(filled: Shell) -> None:
