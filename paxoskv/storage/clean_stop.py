@@ -5,9 +5,9 @@ SQLite would lay its old pages over the complete database. To prevent that, a st
 facts. They are stored in the database, because a separate file could be left over too.
 
 - The row `stop` of `meta` lists the logs that the latest stops have merged.
-- The promise gets a negative sequence number, which says that the database is *closed*: it needs no log. Every version
-  rewrites the promise when it starts, and from 0.7.0 on it merges that write before it votes or creates the marker.
-  So an earlier version withdraws this fact without knowing of it.
+- The promise gets a negative sequence number, which says that the database is *closed*: it needs no log. A node
+  rewrites the promise when it starts, and merges that write before it votes or creates the marker. That withdraws
+  this fact.
 """
 
 from __future__ import annotations
