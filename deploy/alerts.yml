@@ -121,7 +121,7 @@ groups:
         annotations:
           summary: 'a node has 80 % of the connections that it allows'
           description: 'Look for a client that leaks them with `paxoskv clients list`. If there is none, raise `connections_max`.'
-      # These two stay silent while a quarter of the lifetime is left. Nodes before 0.10.0 do not report its start.
+      # These two stay silent while a quarter of the lifetime is left.
       - alert: PaxoskvCertificateEnds
         expr: >-
           paxoskv_tls_certificate_end_timestamp_seconds{certificate="node"} - time() < 14 * 86400

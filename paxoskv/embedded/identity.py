@@ -112,7 +112,7 @@ class Replica:
                 (directory / PLEDGE_NAME).rename(directory / FOUNDED_NAME)
                 sync(directory)
         charter = read_charter(directory / FOUNDED_NAME) or self._restored()
-        # Without a charter, `paxoskv node` or a restore by 0.5.0 has made the journal. The node checks that it fits.
+        # Without a charter, `paxoskv node` or a restore has made the journal. The node checks that it fits.
         return self._founder if charter is None else made({**self._values, **msgspec.structs.asdict(charter)})
 
     def keep(self, config: NodeConfig) -> None:

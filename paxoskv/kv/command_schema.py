@@ -531,7 +531,7 @@ class AuthCommand(Command, tag=ops.GOVERN, kw_only=True):
 class OnBehalf(Command, tag=ops.ON_BEHALF, kw_only=True):
     """A client's command and its user; only nodes send this.
 
-    The name may have any length, because earlier versions let such names into the log. They have no rights.
+    The name may have any length, because a log may hold such names. They have no rights.
     """
 
     name, has_session = "on behalf of", False

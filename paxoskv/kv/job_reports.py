@@ -70,7 +70,9 @@ class StoredJob(NamedTuple):
             last = self._last_run()
             return jobs.rerun(self.name, self.values, last.schedule if last else None)
         if not records:
-            raise NotPossible("job_has_no_record", f"the {called} has no valid record: its workers need version 0.5.0")
+            raise NotPossible(
+                "job_has_no_record", f"the {called} has no valid record: upgrade its workers, and let it run once"
+            )
         return jobs.set_paused(self.values, action == "pause")
 
     def _forget(self, records: Mapping[bytes, jobs.JobRecord], schedule: str | None) -> jobs.Writes:
@@ -79,7 +81,7 @@ class StoredJob(NamedTuple):
         if schedule is None or not records:
             return jobs.forget(self.values)
         folder = self.name + FOLDER
-        # Workers before 0.5.0 write no record. Only a key such as `3600.0` shows that they run another length.
+        # Without a record, only a key such as `3600.0` shows that the job has another length.
         marks = {key: key.removeprefix(folder).decode(errors="replace") for key in self.values}
         schedules = {key: mark for key, mark in marks.items() if mark[:1].isdigit()}
         schedules |= {key: record.schedule for key, record in records.items()}
@@ -114,7 +116,7 @@ class StoredJob(NamedTuple):
         )
 
     def _with_unrecorded_runs(self, record: jobs.JobRecord, now_s: float) -> jobs.JobRecord:
-        """Workers before 0.5.0 leave the record alone, but store the number of the last period that is done."""
+        """The number of the last period that is done may be ahead of the record."""
         with suppress(KeyError, ValueError, OverflowError):  # The number is absent or damaged.
             length_s = float(record.schedule)
             end_s = (int(self.values[self.name + FOLDER + record.schedule.encode()]) + 1) * length_s
@@ -130,7 +132,7 @@ class StoredJob(NamedTuple):
         return record
 
     def _is_outdated(self, record: jobs.JobRecord) -> bool:
-        """Whether a worker before 0.5.0 has run the job since the record was written, as after a rollback."""
+        """Whether the keys of the job show a run since the record was written."""
         last = self._last_run()
         if last is None or _is_fixed(last.schedule) or record.is_paused:
             return False
@@ -138,7 +140,7 @@ class StoredJob(NamedTuple):
         return last.started_s > max([record.since_s, *(run.started_s for run in runs if run)])
 
     def _report_without_record(self) -> Report:
-        """Clients before 0.5.0 do not say when a job is due, so it is never hung or overdue."""
+        """Without a record, nothing says when a job is due, so it is never hung or overdue."""
         state: jobs.State = "waiting" if self.holder is None else "running"
         if (last := self._last_run()) is None:
             since = self.name + FOLDER + b"since "

@@ -44,7 +44,7 @@ class JobRecord(msgspec.Struct, frozen=True):
     attempts: how many have begun in the period without a success. pause_s: follows the latest one if that fails. It is
     None for the last one that is allowed. retry_s: when that pause ends.
     request: the revision of the latest request for another run that was taken up.
-    slack_s: how long after `due_s` the next run may begin, if something else starts it. Clients of 0.5.0 leave it out.
+    slack_s: how long after `due_s` the next run may begin, if something else starts it. A record may lack it.
     """
 
     schedule: str
@@ -91,7 +91,7 @@ class JobRecord(msgspec.Struct, frozen=True):
             return "paused"
         if attempt is not None or self.has_failed:
             return "failed"
-        if holder is not None and now_s >= self.due_s:  # Blocks and earlier releases record no attempt.
+        if holder is not None and now_s >= self.due_s:  # A block records no attempt.
             return "overdue" if late_s > self.period_s else "running"
         return "overdue" if late_s > 0 else "waiting"
 

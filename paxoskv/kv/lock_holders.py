@@ -25,7 +25,7 @@ class HolderOrWaiter(Struct, array_like=True):
     modified: Number
     lease: Unsigned  # 0 if a put has detached the key, which then never expires
     is_holder: bool
-    origin: Origin | None = None  # None for etcd's clients, and for clients or clusters before 0.4.0
+    origin: Origin | None = None  # None for etcd's clients, and for a lease that ACQUIRE has not granted
     came_s: Time | None = None  # when it began to wait
     since_s: Time | None = None  # when a holder's turn came, as far as that is known; otherwise `came_s`
     left_ms: Number | None = None  # of its lease

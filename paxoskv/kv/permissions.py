@@ -76,7 +76,7 @@ _HEAD, _USER, _GRANT, _OWNER, _COPIER = range(5)
 """The kinds of items in a snapshot."""
 
 HARD_VERIFIER: Final = b"\x02"
-"""The first byte of a verifier that is too costly for earlier versions. See `paxoskv.net.passwords`."""
+"""The first byte of a verifier that needs the feature HARD_PASSWORDS. See `paxoskv.net.passwords`."""
 HARD_PASSWORDS: Final = "hard passwords"
 """The feature that members need to check such a verifier."""
 

@@ -37,7 +37,7 @@ class QueueLayout:
         self.records = base + b"keys/"
         self.last = base + b"last"
         self.losers = base + b"losers"
-        self.counters = self.losers + b".attempts/"  # a full store of 0.3.0 still takes keys that begin like this
+        self.counters = self.losers + b".attempts/"  # stored counters begin like this
         self.origins = base + b"origins/"
         self.all_parked = base + b"parked/"
         self.reasons = base + b"reasons/"

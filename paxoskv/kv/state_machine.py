@@ -98,7 +98,7 @@ class Machine(MachineState):
         remaining = commands[len(replies) :]
         replies += map(self._execute, remaining)
         # If expired keys or leases are still waiting to be removed, remove as many more as the commands have added, so
-        # that writes cannot outrun expiry. Older versions do not, so this waits for the feature STRICT_EXPIRY.
+        # that writes cannot outrun expiry. Slots before the feature STRICT_EXPIRY are replayed without that.
         if count_before is not None and STRICT_EXPIRY in self.features:
             added = len(self._store) + len(self._leases) - count_before
             self._keep_up(added)

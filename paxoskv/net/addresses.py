@@ -53,7 +53,7 @@ def names_in_certificate(host: str) -> list[str]:
     """Return the names by which a certificate may list a host, the usual one first.
 
     A final dot only keeps the resolver from its search domains, and certificates omit it (RFC 6066, section 3). But
-    releases before 0.11.0 compare the dot too, and their certificates list only the name as it was typed.
+    a certificate may list only the name as it was typed, with the dot.
     """
     return [host[:-1], host] if host.endswith(".") and host != "." else [host]
 

@@ -36,7 +36,7 @@ class Program(NamedTuple):
 
 
 UNNAMED = Program("unnamed")
-"""Our clients before 0.16.0."""
+"""A client whose hello names no program."""
 ETCD_CLIENT = Program("etcd-api")
 
 

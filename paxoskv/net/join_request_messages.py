@@ -3,7 +3,7 @@
     offer    newcomer -> member     [PEER_MAGIC, OFFER, address, has_been_member, token_digest]
 
 The answer is a refusal, or the "not yet" of `paxoskv.net.peer_handshake`. Once the replica is added, its request to
-join succeeds. 0.3.0 refuses an offer, and 0.4.0 ignores the digest, which is optional.
+join succeeds. The digest is optional.
 `paxoskv.node.members.auto_resize_rules` has the rule. If the replica is a member already and its token is accepted, the
 "not yet" has the words `SAME_TOKEN`.
 """

@@ -25,7 +25,7 @@ change chosen in `slot`. It lets nodes that have seen different changes find eac
 founding: [slot, digest, is_first], the state that the sender's log continues (see `paxoskv.kv.state.initial_state`). It
 is nil if the sender has just joined and has no state yet. Members that began with different states share no log (P50).
 
-etcd_url: where the sender serves etcd's API, or "". Earlier versions omit it if it is "", and omit the fields after it.
+etcd_url: where the sender serves etcd's API, or "".
 
 is_uniform: 1 if no node of the cluster is known to have run another version than the sender does, else 0.
 
@@ -44,7 +44,7 @@ A node that has no number yet sends a join request instead. It gets an answer or
     answer   member -> newcomer     [PEER_MAGIC, JOIN, node, settings, roster]   settings: the cluster-wide ones
 
 A node that has lost its directory asks to rejoin as a new member at the same address. Either request is repeated until
-the log names the incarnation that the newcomer's directory will have. Earlier versions neither send nor accept that.
+the log names the incarnation that the newcomer's directory will have.
 
     request  newcomer -> member     [PEER_MAGIC, REJOIN, address, incarnation, quota_bytes]
     not yet  member -> newcomer     [PEER_MAGIC, REJOIN, reason, leader]    leader: whom to ask instead, "" if not known
@@ -118,13 +118,13 @@ class Announcement(NamedTuple):
 class Request(NamedTuple):
     """A request to join from `address`. node: its number, if it was given one. has_lost: it was a member before.
 
-    incarnation: the one that its directory will have, or "" from an earlier version. quota_bytes: its own, or 0.
+    incarnation: the one that its directory will have. quota_bytes: its own, or 0.
     """
 
     address: str
     node: int
-    has_lost: bool = False
-    incarnation: str = ""
+    has_lost: bool
+    incarnation: str
     quota_bytes: int = 0
 
 
@@ -238,6 +238,7 @@ def decode_hello(payload: bytes) -> Hello:
         )
     _, _, cluster, node, incarnation, client_endpoint, to_node, known, seq, names = items(fields[:10], 10)
     features = _features(names)
+    # The last fields are optional, so that a peer that is too old to send them can be refused in words.
     return Hello(
         _name(cluster),
         number(node),
@@ -271,8 +272,11 @@ def decode_request(payload: bytes) -> Request | None:
 
 
 def _newcomer(rest: tuple[Any, ...]) -> tuple[str, int]:
-    """Return the incarnation and the quota at the end of a request. An earlier version sends neither."""
-    return _name(rest[0]) if rest else "", number(rest[1]) if len(rest) > 1 else 0
+    """Return the incarnation and the quota at the end of a request. Raises: ProtocolError."""
+    incarnation, quota_bytes = items(rest[:2], 2)
+    if not incarnation:
+        raise ProtocolError("a request to join names the incarnation of the new directory")
+    return _name(incarnation), number(quota_bytes)
 
 
 def decode_roster(raw: Any) -> RosterSnapshot:

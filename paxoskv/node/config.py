@@ -36,7 +36,7 @@ _MISSPELT_CUTOFF = 0.9
 ENVELOPE_BYTES_MAX = 1 << 16
 """A generous upper bound on what frame, command and batch headers add to keys and values."""
 SMALL_VALUE_BYTES_MAX = 1 << 20
-"""The default of `value_bytes_max` if other settings leave no room for more. Configurations of 0.1.0 rely on it."""
+"""The default of `value_bytes_max` if other settings leave no room for more."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

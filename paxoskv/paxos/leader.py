@@ -201,7 +201,7 @@ class Leader:
         """Send again what was sent before `before_s` to those of `reachable` that have not voted for it.
 
         full: the nodes with full disks. They are told which slots are urgent, and use their reserve for those (P9).
-        They get the usual proposal too, because a node of 0.8.0 knows no urgent slots.
+        They get the usual proposal too.
         """
         peers = list(reachable)
         for slot, flight in self._in_flight.items():

@@ -16,7 +16,7 @@ from paxoskv.client.recipes.work import Ending, Work, failure_of
 from paxoskv.client.safe_logging import Log
 from paxoskv.sync.job_threads import ending_of, wait_for_ending
 
-log = Log("paxoskv.sync.scheduler")  # Users filter logs by this name.
+log = Log(__name__)
 
 BLOCKED_S = 2.0
 """A run during which the other greenlets stand still for this long gets a warning."""

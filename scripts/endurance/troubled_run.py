@@ -185,7 +185,7 @@ class TroubledRun(RecipeRun):
         return paxoskv.sync.connect(self._nodes.endpoints, user=ADMIN, password=self._password)
 
     def _enforce_roles(self) -> None:
-        verifier = make_verifier(self._password, is_hard=False)  # On a busy machine, logins must not time out.
+        verifier = make_verifier(self._password)
         users = [(SET_USER, name, verifier, secrets.token_bytes()) for name in (ADMIN, USER)]
         self._govern(*users, (GIVE, ADMIN, ADMIN), user=None)
         self._govern((ALLOW, ROLE, b"", b"", READ | WRITE), (GIVE, USER, ROLE), (ENFORCE, 1))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import json
 import pickle
 import re
 from unittest.mock import create_autospec, patch
@@ -14,7 +13,7 @@ import pytest
 from paxoskv import JSON, client, sync
 from paxoskv.client import Cache, Counter, Event, Lock, ops
 from paxoskv.client.calls.bulk_writes import KEYS_MAX
-from paxoskv.errors import BadRequest, NotANumber, TooLarge
+from paxoskv.errors import BadRequest, InvalidValue, NotANumber, TooLarge
 from tests.client.fake import FakeNode, refuse
 from tests.virtual_time import in_thread
 
@@ -165,9 +164,9 @@ async def test_errors_name_the_key(kv: client.Client) -> None:
         await kv.incr("odd")
     with pytest.raises(NotANumber, match="odd"):
         await Counter(kv, "odd").value()
-    with pytest.raises(UnicodeDecodeError, match="odd"):
+    with pytest.raises(InvalidValue, match="odd"):
         await typed.get("odd")
-    with pytest.raises(json.JSONDecodeError, match="worse"):
+    with pytest.raises(InvalidValue, match="worse"):
         await typed.update("worse", lambda value: value)
     with pytest.raises(ValueError, match="odd"):
         [item async for item in typed.scan()]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 from unittest.mock import AsyncMock, MagicMock, call
 
 import pydantic
@@ -83,10 +82,10 @@ async def test_a_typed_watch_skips_recipes_within_its_timeout_and_tells_its_revi
         assert events.revision == revision + 1
 
 
-@pytest.mark.parametrize(("data", "error"), [(b"{", json.JSONDecodeError), (b'"\xff"', UnicodeDecodeError)])
-async def test_a_bad_value_raises_the_error_of_the_standard_library_with_its_key(kv, data, error):
+@pytest.mark.parametrize("data", [b"{", b'"\xff"'])
+async def test_a_bad_value_raises_a_value_error_with_its_key(kv, data):
     await kv.put("bad", data)
-    with pytest.raises(error, match="in the value of the key 'bad'") as caught:
+    with pytest.raises(ValueError, match="in the value of the key 'bad'") as caught:
         await kv.typed(JSON).get("bad")
     assert (isinstance(caught.value, InvalidValue), caught.value.key) == (True, b"bad")
 

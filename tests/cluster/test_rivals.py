@@ -49,7 +49,7 @@ def login(user):
 
 
 async def enforce(endpoints):
-    verifier, both = make_verifier(PASSWORD, is_hard=False), permissions.READ | permissions.WRITE
+    verifier, both = make_verifier(PASSWORD), permissions.READ | permissions.WRITE
     async with paxoskv.connect(endpoints, timeout_s=PATIENCE_S) as kv:
         await users.govern(kv, *((permissions.SET_USER, user, verifier, b"s" * 32) for user in ("admin", *ROLES)))
         await users.govern(kv, *((permissions.ALLOW, role, *keys, both) for role, keys in ROLES.items()))

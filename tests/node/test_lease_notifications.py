@@ -21,7 +21,11 @@ class Client(Answers):
 
     async def follow(self, *leases):
         """Return how many keys each lease has."""
-        return (await self.node.ask(protocol.FOLLOW, pack(f"<{len(leases)}Q", *leases), client=self))[-1]
+        return (
+            await self.node.ask(
+                protocol.FOLLOW_KEYS, pack(f"<{len(leases)}Q", *leases), bytes(8 * len(leases)), client=self
+            )
+        )[-1]
 
     @property
     def detached(self):
@@ -71,7 +75,7 @@ async def test_the_lease_of_another_user_looks_empty_and_keeps_its_follower():
 @on_virtual_time
 async def test_a_broken_or_endless_list_of_leases_is_a_fault_of_the_connection(size_bytes):
     with pytest.raises(protocol.ProtocolError, match="can be followed at once"):
-        await LiveNode().ask(protocol.FOLLOW, bytes(size_bytes))
+        await LiveNode().ask(protocol.FOLLOW_KEYS, bytes(size_bytes), bytes(size_bytes))
 
 
 @on_virtual_time

@@ -272,7 +272,8 @@ async def test_every_read_of_the_client_port_waits_for_a_quorum_unless_it_is_sta
     ):
         answers = [await node.ask(kind, mode, *fields) for mode in (protocol.LINEARIZABLE, protocol.STALE)]
         assert (answers[0], answers[1][0]) == (None, protocol.OK), kind
-    assert await node.ask(protocol.HOLDERS, b"", b"", 0) is await node.ask(protocol.FOLLOW, bytes(8)) is None
+    assert await node.ask(protocol.HOLDERS, b"", b"", 0) is None
+    assert await node.ask(protocol.FOLLOW_KEYS, bytes(8), bytes(8)) is None
 
 
 @on_virtual_time

@@ -115,7 +115,6 @@ OWN = {
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
     protocol.LEASE: once(ADMIN, (FRESH, 1 << 41)),  # not the user's own
     protocol.FOLLOW_KEYS: once(ANYBODY, ((7).to_bytes(8, "little"),) * 2),
-    protocol.FOLLOW: once(ANYBODY, ((7).to_bytes(8, "little"),)),
     protocol.LEASES: once(ADMIN, (FRESH, 0, 10)),
     protocol.STATUS: once(ANYBODY, ()),
     protocol.SYNC: once(ANYBODY, (FRESH,)),

@@ -65,8 +65,7 @@ def set_command(client: ClientOptions, name: str, number: str) -> int:
     The quota takes a unit, as in 500MB or 2GiB. It replaces the quotas of the members, and `auto` returns to the
     smallest of those. If the memory of a voter does not hold it, a lower quota applies until that node has more.
 
-    Leave the setting of that name in the nodes' configuration as it is. Whatever is above a lowered limit stays. In an
-    upgraded cluster, this rules out a rollback to 0.3.0.
+    Leave the setting of that name in the nodes' configuration as it is. Whatever is above a lowered limit stays.
 
     \b
       paxoskv limit set quota_bytes 2GB

@@ -32,7 +32,7 @@ _COMMAND = re.compile(rb"\S* process \d+")
 
 
 def enclosing_keys() -> list[bytes]:
-    """Return the keys of the commands that have started this one, the innermost last. 0.3.0 passes on only that."""
+    """Return the keys of the commands that have started this one, the innermost last."""
     outer = os.environ.get("PAXOSKV_LOCK_OUTER_KEYS", "").split()
     inner = os.fsencode(os.environ.get("PAXOSKV_LOCK_KEY", ""))
     return [*map(unquote_to_bytes, outer), *([inner] if inner else [])]
@@ -99,7 +99,7 @@ async def _outwait(holding: Holding, rival: bytes, enclosing: set[bytes], until_
         async with asking(holding._kv, holding._what, until_s):
             try:
                 theirs = await through_outages(kv, lambda: line_now(kv, rival), until_s)
-            except PermissionDenied:  # the role covers only this recipe's directory, as it could before 0.4.0
+            except PermissionDenied:  # the role covers only this recipe's directory
                 return True
             older = [entry.key for entry in theirs.entries if entry.created < token]
             if not older or not enclosing.isdisjoint(older):

@@ -29,14 +29,10 @@ _RENEW = "Renew it (`paxoskv certs renew`) and copy it over the old one: no rest
 def problems(survey: Survey) -> Iterator[Problem]:
     """Yield a problem for each node whose certificate is due for renewal, and one for all CAs that are."""
     for row in survey.rows:
-        if due := _due(row, ("node",), "certificate_days_left", CERTIFICATE_DAYS):
+        if due := _due(row, ("node",), CERTIFICATE_DAYS):
             yield Problem(WARNING, f"The certificate of node {row['node']} {due[1]}", _RENEW, numbers(row))
     authorities = ("authority", "later_authority")
-    ending = {
-        row["node"]: due
-        for row in survey.rows
-        if (due := _due(row, authorities, "authority_days_left", AUTHORITY_DAYS))
-    }
+    ending = {row["node"]: due for row in survey.rows if (due := _due(row, authorities, AUTHORITY_DAYS))}
     if ending:
         remedy = (
             "Renew or replace it; no restart is needed. `paxoskv certs show FILE` finds it in a node's CA file or"
@@ -65,20 +61,17 @@ def own_problems(access: Access, now_s: float) -> Iterator[Problem]:
         yield Problem(WARNING, f"A CA in {files.cert} {_ends_in(min(ends_s) - now_s)}", remedy)
 
 
-def _due(row: Row, whose: tuple[str, ...], days_field: str, days: int) -> tuple[float, str] | None:
+def _due(row: Row, whose: tuple[str, ...], days: int) -> tuple[float, str] | None:
     """Return the seconds that the first of a node's due certificates has left, and the same in words.
 
-    The node's own clock counts. Nodes before 0.10.0 report no lifetimes, only the whole days in `days_field`.
+    The node's own clock counts. A node without TLS reports none.
     """
     with suppress(ValidationError):
         lifetimes = convert(row.get("certificate_lifetimes"), dict[str, Lifetime])
         now_s = convert(row.get("time_s"), float)
         left_s = [one.end_s - now_s for name, one in lifetimes.items() if name in whose and now_s > one.due_s(days)]
         return (min(left_s), _ends_in(min(left_s))) if left_s else None
-    left = row.get(days_field)
-    if type(left) is not int or left >= days:
-        return None
-    return left * DAY_S, _ends_in(left * DAY_S) if left > 0 else "expires today or has expired"
+    return None
 
 
 def _ends_in(left_s: float) -> str:

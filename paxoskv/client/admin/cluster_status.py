@@ -51,7 +51,7 @@ class Survey:
     """The rows of all queried nodes, in the order of the endpoints.
 
     The members themselves report who belongs to the cluster, because a list of endpoints may be outdated, incomplete or
-    mistyped. Nodes older than 0.2.0 do not report it. Every queried node then counts as a voter.
+    mistyped. If no node reports it, every queried node counts as a voter.
     """
 
     rows: tuple[Mapping[str, Any], ...]
@@ -91,7 +91,7 @@ class Survey:
         """The node that reports that it leads and can write. If several do, the one with the highest ballot.
 
         Only current voters count, because former members may consider one of themselves the leader. A follower's
-        opinion counts while it reaches that leader, and in older versions only if every queried node has answered.
+        opinion counts while it reaches that leader, and without a list of members only if all nodes answer.
         """
         voters = {member.node: member for member in self.voters}
         leading = [row for row in self.rows if can_write(row) and row["role"] == "leader"]
@@ -177,7 +177,7 @@ class Survey:
 
 
 def can_write(row: Mapping[str, Any]) -> bool:
-    """Whether a node takes part in writes. Nodes before 0.7.0 report only whether they are healthy."""
+    """Whether a node takes part in writes. It may do so without being healthy."""
     return bool(row["healthy"]) or row.get("can_write") is True
 
 

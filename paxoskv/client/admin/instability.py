@@ -48,6 +48,6 @@ def _leader_changes(survey: Survey) -> _Recent | None:
 
 
 def _recent(row: Row, field: str) -> _Recent | None:
-    with suppress(ValidationError):  # Without events there is no last one, and nodes before 0.16.0 report nothing.
+    with suppress(ValidationError):  # Without events there is no last one.
         return convert(row.get(field), _Recent)
     return None

@@ -61,7 +61,7 @@ def numbers(*rows: Row) -> tuple[int, ...]:
 
 
 def build_of(row: Row) -> str:
-    """Return a node's version, with the commit if it reports one, or "" for an older node."""
+    """Return a node's version, with the commit if it reports one, or "" if it is down."""
     return "+".join(str(row[name]) for name in ("version", "commit") if row.get(name))
 
 
@@ -273,7 +273,7 @@ def _rest(survey: Survey, member: Member | None) -> str:
     if member is not None and member.part != VOTER:
         return " It is not a voter, so writes continue without it."
     spare = survey.failure_tolerance
-    if spare is None:  # older nodes do not report it
+    if spare is None:  # no member has reported it
         spare = sum(map(answers, survey.rows)) - survey.needed
     return f" {spare} more may fail." if spare > 0 else " No other member may fail now."
 

@@ -25,7 +25,7 @@ def problems(survey: Survey) -> Iterator[Problem]:
     rows = {row["node"]: row for row in survey.rows if answers(row) and type(row["node"]) is int}
     lists = {node: found for node, row in rows.items() if (found := _list_in(row))}
     if lists and (without := [node for node in rows if node not in lists]):
-        remedy = "Copy the list there, set tls_revoked_keys, and restart. That needs paxoskv 0.13.0 or later."
+        remedy = "Copy the list there, set tls_revoked_keys, and restart."
         yield Problem(WARNING, f"There is no list of revoked keys on {named(without)}", remedy, tuple(without))
     groups: dict[str, list[int]] = {}
     for node, one in lists.items():

@@ -34,7 +34,7 @@ def how_to(survey: Survey, verb: Literal["start", "stop", "restart"], row: Row) 
     if start := local(survey, "start", row):
         kill = local(survey, "kill", row)
         return {"start": f"`{start}`", "stop": f"`{kill}`", "restart": f"`{kill} && {start}`"}[verb]
-    starter = _reported(survey, row, "started_by", SYSTEMD)  # Nodes before 0.5.0 do not report it.
+    starter = _reported(survey, row, "started_by", SYSTEMD)  # A node that is down does not report it.
     if starter == SYSTEMD:
         unit = f"paxoskv@{row['node'] or 'N'}"
         return f"`{command_line('systemctl', verb, unit)}`"
@@ -91,7 +91,7 @@ def _is_spare(survey: Survey, node: int) -> bool:
     if survey.members and (node not in {member.node for member in survey.voters} or node in _missing(survey)):
         return True
     tolerance = survey.failure_tolerance
-    return survey.able > survey.needed if tolerance is None else tolerance > 0  # older nodes do not report it
+    return survey.able > survey.needed if tolerance is None else tolerance > 0
 
 
 def _could_spare_one(survey: Survey) -> bool:

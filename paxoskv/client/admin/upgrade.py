@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from paxoskv.client.admin import members
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.request import cause_of
-from paxoskv.errors import BadRequest, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
+from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv.replies import Number
 from paxoskv.net import protocol
@@ -29,9 +29,9 @@ def lacks(status: Mapping[str, Any], feature: str) -> bool:
     return feature in missing if isinstance(missing, (list, tuple)) else status.get("can_downgrade") is not False
 
 
-def release_rank(status: Mapping[str, Any]) -> tuple[bool, tuple[int, ...]]:
-    """Return a key that sorts nodes by their release. It uses a field that is new in 0.4.0, and one new in 0.5.0."""
-    return "missing_features" in status, major_and_minor(str(status.get("previous_release")))
+def release_rank(status: Mapping[str, Any]) -> tuple[int, ...]:
+    """Return a key that sorts nodes by their release."""
+    return major_and_minor(str(status.get("previous_release")))
 
 
 class Releases(NamedTuple):
@@ -98,10 +98,7 @@ async def _status(kv: Store, endpoint: str | None) -> Mapping[str, Any] | None:
 
 async def _ask(kv: Store, is_rehearsal: bool) -> bool:
     """Return whether the upgrade is finished. If it is not, the leader begins to finish it, except in a rehearsal."""
-    try:
-        answer = await kv._read(partial(reply_validation.checked, shape=_Upgrade), protocol.UPGRADE, int(is_rehearsal))
-    except BadRequest:  # the node does not know the request
-        raise Unavailable("a node runs an older version: upgrade all members first") from None
+    answer = await kv._read(partial(reply_validation.checked, shape=_Upgrade), protocol.UPGRADE, int(is_rehearsal))
     return bool(answer.is_finished)
 
 

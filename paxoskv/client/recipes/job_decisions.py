@@ -119,7 +119,7 @@ def _bring_up_to_date(records: Records, record: JobRecord, caller: Caller, now_s
     """Return the record as it should be now: whether a run is owed, and how many attempts count against it.
 
     The stored record may be out of date. A new period may have begun, somebody may have asked for another run, or a
-    client of an earlier release may have run the job without updating the record.
+    run may have left its keys without updating the record.
     """
     schedule = caller.schedule
     period = schedule.at(now_s)

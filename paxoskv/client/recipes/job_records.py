@@ -7,7 +7,7 @@ Clients of all releases share the other keys, and so run each period once:
 - `3600.0`: the number of the last period of that length that is done.
 - `starts`: when the latest successful runs began, for each schedule.
 - `last`: the last run, as `paxoskv.kv.job_runs` describes.
-- `since SCHEDULE`: when a client of 0.4.0 first had this schedule.
+- `since SCHEDULE`: when a job without a record first had this schedule.
 - `again`: somebody has asked for another run.
 """
 
@@ -96,7 +96,7 @@ class Records:
         return (await kv.txn(compare=unchanged, then=writes)).succeeded
 
     def since_s(self, schedule: Schedule) -> float | None:
-        """Return when a client of 0.4.0 began to keep this schedule, unless another schedule has replaced it."""
+        """Return when a job without a record began to keep this schedule, unless another schedule has replaced it."""
         last = self.last_run
         is_replaced = last is not None and last.schedule != schedule.name and not isinstance(schedule, Fixed)
         return None if is_replaced else self.value(f"since {schedule.name}", float)

@@ -42,8 +42,6 @@ class Mirror:
 
     _follows_new_cluster = False
     """For subclasses: whether to go on after the cluster was founded again. `revision` then does go backward."""
-    _reopens_after: tuple[type[PaxoskvError], ...] = WATCH_REFUSALS
-    """For subclasses: the refusals that ended it in 0.12.0. Programs open it again after those, without closing it."""
 
     def __init__(self, kv: Store, prefix: bytes, what: str) -> None:
         self._kv = kv
@@ -61,13 +59,10 @@ class Mirror:
         self._moved = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
         self._refusal: PaxoskvError | None = None
-        self._may_reopen = False
 
     @reads_for_itself
     async def open(self, may_begin_empty: bool) -> None:
         """Load the keys, and follow them from then on. Raises: Unavailable, unless it may begin empty."""
-        if self._may_reopen:
-            await self.close()
         if self.is_open:
             raise RuntimeError(f"a {self._what} can only be entered once at a time: close it first")
         self._reset()
@@ -218,7 +213,6 @@ class Mirror:
 
     def _on_refused(self, refusal: PaxoskvError) -> None:
         self._refusal = refusal
-        self._may_reopen |= isinstance(refusal, self._reopens_after)
         self._moved.set()
 
     def _move(self, revision: int) -> None:

@@ -16,13 +16,13 @@ from paxoskv.client.safe_logging import Log
 from paxoskv.client.store import Store
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
-log = Log("paxoskv.client.recipes.partitioner")
+log = Log(__name__)
 
 
 class Member(QueuePosition):
     """A member's key. That of a named member is `=NAME`, so only one process can have it.
 
-    A second process with that name waits without a key, because members of older releases count every key.
+    A second process with that name waits without a key, because every key counts as a member.
     sharing: lets one call at a time move parts or join again.
     """
 

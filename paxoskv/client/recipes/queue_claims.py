@@ -21,7 +21,7 @@ from paxoskv.client.results import TxnResult
 from paxoskv.client.safe_logging import Log
 from paxoskv.errors import LeaseLost, PaxoskvError, QuotaExceeded, TooLarge
 
-log = Log("paxoskv.client.recipes.queue")  # All parts of the queue share one logger.
+log = Log(__name__)
 
 SWEEP_ITEMS = 256
 """The claim of one item in this many removes counters whose items were taken by `get` or by a released consumer."""

@@ -30,7 +30,7 @@ from paxoskv.client.watch import Watch
 from paxoskv.errors import BadRequest, Compacted, PaxoskvError, QuotaExceeded, TooLarge
 from paxoskv.kv.queue_keys import QueueLayout
 
-log = Log("paxoskv.client.recipes.queue")  # All parts of the queue share one logger.
+log = Log(__name__)
 
 LOOK_S = 0.1
 """Consumers that find items at once look at the waiting keys only this often, so a plain queue stays quick."""

@@ -17,7 +17,7 @@ from paxoskv.client.safe_logging import Log
 from paxoskv.errors import OutcomeUnknown, Overloaded, PaxoskvError, TooLarge, Unavailable
 from paxoskv.net.protocol import prefix_end
 
-log = Log("paxoskv.client.recipes.queue")  # All parts of the queue share one logger.
+log = Log(__name__)
 
 _NOT_BACK = "a value was removed from the queue and could not be put back"
 

@@ -32,7 +32,7 @@ from paxoskv.errors import (
     Unavailable,
 )
 
-log = Log("paxoskv.client.recipes.queue")  # All parts of the queue share one logger.
+log = Log(__name__)
 
 _NOT_THE_WORKS_FAULT = (Unavailable, Overloaded, OutcomeUnknown, LoginFailed, ProtocolMismatch)
 """A finish needs no lease, so an error about one is caused by the work's own operations, and would never pass."""

@@ -37,7 +37,7 @@ from paxoskv.client.transport.lease_keepalive import LeaseOwner
 from paxoskv.errors import BadRequest, Compacted, LeaseLost, LeaseNotFound, PaxoskvError
 from paxoskv.net.protocol import prefix_end
 
-log = Log("paxoskv.client.recipes.queue")  # All parts of the queue share one logger.
+log = Log(__name__)
 
 _SPREAD_MAX = 127
 """A worker picks among at most this many items more than it has room for."""

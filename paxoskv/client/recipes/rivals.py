@@ -20,7 +20,7 @@ from paxoskv.kv.lock_classes import Verdict, marker_of
 from paxoskv.kv.operations import ABSENT, EQUAL, LESS, MODIFIED, Compare
 from paxoskv.net import protocol
 
-log = Log("paxoskv.client.recipes.waiters")  # Users filter logs by this name.
+log = Log(__name__)
 
 _WARNED: WeakSet[object] = WeakSet()
 

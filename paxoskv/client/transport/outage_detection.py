@@ -43,5 +43,5 @@ class Outage:
         """End the outage, unless a node can serve this request alone."""
         kind, _, *fields = protocol.decode(payload)
         is_fresh_read = kind in _READS and fields[0] in (protocol.LINEARIZABLE, protocol.LEASE_READ)
-        if is_fresh_read or kind in (protocol.WRITE, protocol.FOLLOW, protocol.FOLLOW_KEYS, protocol.RIVALS):
+        if is_fresh_read or kind in (protocol.WRITE, protocol.FOLLOW_KEYS, protocol.RIVALS):
             self.since_s = None

@@ -25,7 +25,7 @@ def add(milestones: dict[int, str], slot: int, digest: str, every: int) -> None:
 
 
 def of(head: Mapping[str, Any]) -> dict[int, str]:
-    """Return the milestones in a snapshot's head. Older versions wrote none. Raises: BadSnapshot."""
+    """Return the milestones in a snapshot's head. It may have none. Raises: BadSnapshot."""
     found = dict(head.get("milestones", ()))
     if any((type(slot), type(digest)) != (int, str) for slot, digest in found.items()):
         raise BadSnapshot(f"its milestones are {shown(head['milestones'])}")

@@ -43,7 +43,7 @@ class Founding(NamedTuple):
 def founding_of(head: Mapping[str, Any]) -> Founding:
     """Return the initial state of a cluster, given the head of a snapshot. Raises: BadSnapshot.
 
-    Older versions did not record it there. A restored backup still shows it until the log has changed the state.
+    A snapshot may lack it there. A restored backup still shows it until the log has changed the state.
     """
     if "founding" not in head:
         return Founding(head["applied_slot"], head["digest"], is_first=head["history"] == head["rules"])

@@ -200,11 +200,6 @@ class Leases:
 
     # Snapshots
 
-    @property
-    def are_plain(self) -> bool:
-        """Whether no lease is shared, and none has a number that a client has chosen above those granted."""
-        return not self._shared and (not self._by_id or self._ids[-1] <= self.granted)
-
     def held(self, with_origins: bool = False) -> Iterator[tuple[Any, ...]]:
         """Yield every lease as a snapshot has it, unaffected by later changes until `end_walk`."""
         self._walk = _Walk()
@@ -287,7 +282,7 @@ def origin_bytes(origin: Origin | None) -> int:
 
 
 def _row(lease_id: int, lease: _Lease, with_origin: bool) -> tuple[Any, ...]:
-    """Return a lease without the last fields if they have their defaults, so that older versions can read it."""
+    """Return a lease without the last fields if they have their defaults."""
     row = lease_id, lease.ttl_ms, lease.expires_ms
     if with_origin and lease.origin is not None:
         return *row, lease.is_shared, lease.origin

@@ -171,11 +171,6 @@ class MachineState:
         return bool(self._leases) or self._store.next_deadline_ms is not None
 
     @property
-    def is_plain(self) -> bool:
-        """Whether a version without TTLs, etcd's leases and roles that take backups can read a backup of this state."""
-        return self._store.next_deadline_ms is None and self._leases.are_plain and not self.rights.copiers
-
-    @property
     def compacted_revision(self) -> int:
         """The oldest revision that can still be read; watches begin after it."""
         return self._store.history.compacted_revision

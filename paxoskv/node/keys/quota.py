@@ -1,7 +1,7 @@
 """Keeps the state within the cluster's quota: the one that an operator has set, or the smallest of the voters (P60).
 
 It is never more than the memory of every voter holds, because deletes and checkpoints need memory too.
-The leader decides, before a command enters the log. So the quota also protects members that run an earlier release.
+The leader decides, before a command enters the log.
 `paxoskv.kv.quota_usage` says how it is divided.
 """
 

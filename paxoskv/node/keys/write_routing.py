@@ -96,7 +96,7 @@ class Router:
         has_run = partial(self._has_run, user, session, seq)
         had_run = has_run()
         # Two kinds of denied command go to the log all the same. A retry of a write that has run must get its first
-        # reply (P25). And nodes of 0.3.0 need the log's reply to report a lost lease.
+        # reply (P25). The log's reply also reports a lost lease.
         if (had_run or lack.lease) and machine.features.issuperset(fields.features()):
             self.route(entry, waiter)
             return

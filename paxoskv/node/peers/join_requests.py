@@ -45,20 +45,19 @@ class JoinDecision(Enum):
     RENEW = "the number belongs to another directory, so the newcomer needs a new one"
 
 
-def next_step(member: Member, met: str | None, incarnation: str, has_leader: bool) -> JoinDecision:
+def next_step(member: Member, met: str | None, incarnation: str) -> JoinDecision:
     """Decide on a request for the place of `member`.
 
-    met: the incarnation that is known for it. incarnation: the newcomer's, or "" if its version sends none. Such a one
-    is answered only under a leader, because this node's view is then current or soon will be.
+    met: the incarnation that is known for it. incarnation: the newcomer's.
     A voter is never new. A node that starts afresh under a voter's number would have forgotten its votes (P3).
     """
     if member.part == VOTER:
         return JoinDecision.RENEW
-    if incarnation and member.incarnation == incarnation:
+    if member.incarnation == incarnation:
         return JoinDecision.ANSWER
     if member.incarnation or met is not None:
         return JoinDecision.RENEW
-    return JoinDecision.ANSWER if has_leader and not incarnation else JoinDecision.CLAIM
+    return JoinDecision.CLAIM
 
 
 def answer(
@@ -69,7 +68,7 @@ def answer(
     if member is None:
         _answer_unknown(inbound, request, handshake)
         return
-    step = next_step(member, handshake.incarnation(member.node), request.incarnation, bool(changes.leader))
+    step = next_step(member, handshake.incarnation(member.node), request.incarnation)
     if step is JoinDecision.RENEW and not request.has_lost:
         inbound.refuse_peer(
             Refused(

@@ -132,7 +132,7 @@ class Health:
         """Return why this node stores no votes, or why it leads and no value is chosen.
 
         A leader needs no vote of its own while a quorum of followers votes. It then stays healthy although its disk
-        hangs, because `status` of 0.6.0 takes an unhealthy leader for none.
+        hangs.
         """
         if problem := self._writer.stalled or self._writer.held_back or self._transfer.problem:
             return problem

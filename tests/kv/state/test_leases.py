@@ -101,19 +101,6 @@ def test_revoked_leases_leave_nothing_behind() -> None:
     assert alive(d, kept)
 
 
-def test_leases_are_plain_while_none_is_shared_or_has_a_chosen_number() -> None:
-    leases = Driver().machine._leases
-    assert leases.are_plain
-    unusual = [leases.grant(500, 0, is_shared=1), leases.grant(500, 0, is_shared=1)]
-    leases.grant(500, 0)
-    for lease in unusual:
-        assert not leases.are_plain
-        leases.revoke(lease)
-    assert leases.are_plain
-    leases.grant(500, 0, lease_id=77)
-    assert not leases.are_plain
-
-
 def test_the_origins_of_all_leases_count_as_memory() -> None:
     leases = Driver().machine._leases
     for host in (b"a", b"bc"):
