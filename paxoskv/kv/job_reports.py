@@ -70,9 +70,7 @@ class StoredJob(NamedTuple):
             last = self._last_run()
             return jobs.rerun(self.name, self.values, last.schedule if last else None)
         if not records:
-            raise NotPossible(
-                "job_has_no_record", f"the {called} has no valid record: upgrade its workers, and let it run once"
-            )
+            raise NotPossible("job_has_no_record", f"the {called} has no valid record: upgrade its workers")
         return jobs.set_paused(self.values, action == "pause")
 
     def _forget(self, records: Mapping[bytes, jobs.JobRecord], schedule: str | None) -> jobs.Writes:

@@ -8,7 +8,6 @@ from tests.released.old_program import old_program
 pytestmark = pytest.mark.cluster
 
 PATIENCE_S = 60.0
-DAY_S = 86_400
 
 
 @pytest.fixture(scope="module")
@@ -41,3 +40,10 @@ def test_a_lock_passes_from_one_version_to_the_other(kv, old):
         old.begin("stack.enter_context(lock).token")
     assert old.result() > token
     old("stack.close()")
+
+
+def test_a_job_runs_once_in_its_period_whichever_version_is_first(kv, old):
+    assert old("sync.PeriodicJob(kv, 'old first', cron='@yearly').run(lambda: None)")
+    assert not sync.PeriodicJob(kv, "old first", cron="@yearly").run(pytest.fail)
+    assert sync.PeriodicJob(kv, "new first", cron="@yearly").run(lambda: None)
+    assert not old("sync.PeriodicJob(kv, 'new first', cron='@yearly').run(lambda: None)")
