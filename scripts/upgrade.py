@@ -40,8 +40,6 @@ from paxoskv.verification.testbed.shim.library import Shim
 ROOT = Path(__file__).parents[1]
 COMMITS: dict[str, str] = tomllib.loads((ROOT / "tests/released/commits.toml").read_text(encoding="utf-8"))
 PREVIOUS_RELEASE = COMMITS[PREVIOUS_VERSION]
-UNFINISHED_RELEASE = COMMITS["0.3.0"]
-"""The newest release whose upgrade to this one turns on new commands."""
 
 PATIENCE_S = 60.0
 SHORT_TTL_S = 3.0
@@ -51,8 +49,6 @@ ROUNDING_S = 0.002
 """Log time is counted in whole milliseconds."""
 
 LARGE_KEYS, LARGE_BYTES = 8, 256 << 10
-SWITCHED = "switched to XXH64"
-"""What a node logs when its directory gets the format that 0.13.0 refuses."""
 
 
 class Broken(Exception):
@@ -185,7 +181,6 @@ class Operator:
         is_changed = json.loads(await self._say(THIS, "upgrade", "finish", "-o", "json"))["changed"]
         await self._demand_rollback(is_possible=FEATURES == PREVIOUS_FEATURES)
         if is_changed:
-            await self._demand_switch()
             await self._demand_refusal(self._cluster.nodes[0])
         else:
             await self._roll(self._previous)
@@ -226,15 +221,6 @@ class Operator:
     async def _demand_rollback(self, is_possible: bool) -> None:
         status = json.loads(await self._say(THIS, "status", "-o", "json"))
         demand(status["can_downgrade"] == is_possible, f"can_downgrade is not {is_possible}")
-
-    async def _demand_switch(self) -> None:
-        """Wait until each node has switched its format. The processes have run since before the upgrade's end."""
-        processes = [self._cluster.member(node).process for node in self._cluster.nodes]
-
-        async def have_switched() -> bool | None:
-            return all(process is not None and SWITCHED in process.output() for process in processes) or None
-
-        demand(await poll(have_switched, deadline(PATIENCE_S)), "a node keeps the old format")
 
     async def _demand_refusal(self, node: int) -> None:
         """Downgrade a node although a rollback is ruled out."""

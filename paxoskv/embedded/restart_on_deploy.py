@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Set
 
 from paxoskv.embedded.control import Generation
-from paxoskv.kv.validation import FEATURES_OF_0_3, RELEASES
+from paxoskv.kv.validation import PREVIOUS_FEATURES, PREVIOUS_VERSION
 from paxoskv.version import major_and_minor
 
 
@@ -27,6 +27,6 @@ def is_downgrade(running: str, following: str) -> bool:
     return major_and_minor(following) < major_and_minor(running)
 
 
-def features_of(build: str) -> frozenset[str]:
-    """Return the features of an earlier build. Embedding began with 0.3.0, which does not tell its version."""
-    return FEATURES_OF_0_3.union(*(known for version, known in RELEASES.items() if not is_downgrade(version, build)))
+def can_read(build: str, features: Set[str]) -> bool:
+    """Return whether an earlier build can take over a directory whose log requires these features."""
+    return features <= PREVIOUS_FEATURES and not is_downgrade(PREVIOUS_VERSION, build)

@@ -7,7 +7,6 @@ from functools import partial
 
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.kv import replies
-from paxoskv.kv.limits import LIFT
 from paxoskv.net import protocol
 
 
@@ -82,11 +81,11 @@ _BY_REPLY = {
     replies.DENIED: denied,
 }
 _LIMITS = {
-    replies.TOO_MANY_SESSIONS: "the cluster has no room for another session: close unused clients." + LIFT,
+    replies.TOO_MANY_SESSIONS: "the cluster has no room for another session: close unused clients",
     replies.TOO_MANY_LEASES: "the cluster has no room for another lease: revoke some, or raise leases_max with"
-    " `paxoskv limit set`." + LIFT,
-    replies.TOO_MANY_LEASE_KEYS: "the lease holds as many keys as it can: grant another one." + LIFT,
-    replies.TOO_MANY_KEYS: "the write covers too many keys and changed nothing: split it into smaller ranges." + LIFT,
+    " `paxoskv limit set`",
+    replies.TOO_MANY_LEASE_KEYS: "the lease holds as many keys as it can: grant another one",
+    replies.TOO_MANY_KEYS: "the write covers too many keys and changed nothing: split it into smaller ranges",
     replies.REPLY_TOO_LARGE: "the write would return too many bytes and changed nothing: read the keys separately",
 }
 

@@ -26,9 +26,6 @@ SORTED_BYTES_PER_KEY = 512
 LARGE_BYTES = 64 << 10
 """Smaller commands may overtake a command of this size while it waits, in a client or in a node (P46)."""
 
-LIFT = " In an upgraded cluster, `paxoskv upgrade finish` lifts the default limit"
-"""The end of each error about a limit that LARGE_STORE lifts."""
-
 _READABLE_MAX = {"txn_operations_max": ITEMS_MAX, "txn_depth_max": DEPTH_MAX, "keep_alive_leases_max": ITEMS_MAX}
 
 RULES = (

@@ -3,7 +3,7 @@
     hello    dialler -> listener    a hello: [PEER_MAGIC, PEER_PROTOCOL, cluster, node, incarnation, client_endpoint,
                                              to_node, known, seq, features, roster,
                                              founding, etcd_url, is_uniform, announcements, quota_bytes,
-                                             began_with_previous, safe_quota_bytes]
+                                             0, safe_quota_bytes]
     welcome  listener -> dialler    the listener's hello
     refusal  listener -> dialler    [PEER_MAGIC, 0, reason, forgotten]
 
@@ -33,8 +33,6 @@ announcements: [[node, seq, differences, client_endpoint, etcd_url, quota_bytes]
 each other member. differences: the features that either it or the sender supports, but not both.
 
 quota_bytes: the sender's own quota, or 0 for none. The smallest one of all voters applies.
-
-began_with_previous: 1 if the cluster is known to have run nothing older than 0.3.0, else 0.
 
 safe_quota_bytes: the largest quota that the sender's memory holds, or 0. It bounds a quota that an operator has set.
 
@@ -158,7 +156,6 @@ class Hello:
     is_uniform: bool = False
     announcements: Mapping[int, Announcement] = field(default_factory=dict)
     quota_bytes: int = 0
-    began_with_previous: bool = False
     safe_quota_bytes: int = 0
 
     @property
@@ -209,7 +206,7 @@ class Hello:
                 for node, one in sorted(announcements.items())
             ],
             self.quota_bytes,
-            int(self.began_with_previous),
+            0,  # unused, but it keeps the place of the next field
             self.safe_quota_bytes,
         )
 
@@ -254,7 +251,6 @@ def decode_hello(payload: bytes) -> Hello:
         len(fields) > 13 and bool(number(fields[13])),
         _announcements(fields[14], features) if len(fields) > 14 else {},
         number(fields[15]) if len(fields) > 15 else 0,
-        len(fields) > 16 and bool(number(fields[16])),
         number(fields[17]) if len(fields) > 17 else 0,
     )
 

@@ -23,7 +23,6 @@ from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.client import log_in
 from paxoskv.grpc.protobuf import MASK_64
 from paxoskv.grpc.status import RpcError
-from paxoskv.node.peers.announced_features import Announcements
 from scripts.etcd.servers import etcd_cluster
 from tests.certificates import Certificates
 from tests.cluster.clusters import Cluster
@@ -113,18 +112,14 @@ async def leases_of(kv):
 
 
 @pytest.mark.parametrize("start_etcd", ["paxoskv"], indirect=True)
-@pytest.mark.parametrize("was_upgraded", [False, True])
-async def test_the_revision_ends_above_that_of_etcd(start_etcd, target, kv, monkeypatch, was_upgraded):
-    is_uniform = property(lambda _: not was_upgraded, lambda *_: None)
-    monkeypatch.setattr(Announcements, "is_uniform", is_uniform, raising=False)
+async def test_the_revision_ends_above_that_of_etcd(start_etcd, target, kv):
     etcd = await start_etcd()
     last = max(await asyncio.gather(*(etcd.put(b"k") for _ in range(300))))
     await copy(etcd.addresses, target, "--keep-revision")
     assert (await kv.sync()).revision < last
     await copy(etcd.addresses, target)
     assert [entry.modified > last async for entry in kv.scan("")] == [True]
-    assert (await kv.status())["can_downgrade"] == was_upgraded
-    assert ((await kv.sync()).revision < 2 * last) == was_upgraded, "a new cluster jumps"
+    assert (await kv.sync()).revision >= 2 * last, "it jumps"
     async with await dial(target.http_address) as channel:
         with Etcd(channel).watch(b"k", start_revision=last + 1) as stream:
             await stream.receive()

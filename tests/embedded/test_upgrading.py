@@ -11,7 +11,7 @@ import pytest
 
 from paxoskv.embedded import upgrading
 from paxoskv.embedded.control import Hello
-from paxoskv.kv.validation import FEATURES, FEATURES_OF_0_3
+from paxoskv.kv.validation import FEATURES
 from paxoskv.net import protocol
 from paxoskv.node.request_types import Refusal
 from tests.support import Clock
@@ -24,7 +24,7 @@ class UpgradedNode:
     """Node 1 of a cluster whose last member is upgraded after the first attempt to finish."""
 
     def __init__(self, leader: int) -> None:
-        self.state = SimpleNamespace(features=FEATURES_OF_0_3)
+        self.state = SimpleNamespace(features=frozenset())
         self.leadership = SimpleNamespace(node=1, leader=leader)
         self.admin = self
         self.attempts = 0

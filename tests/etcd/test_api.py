@@ -11,7 +11,6 @@ from paxoskv.etcd.call_context import FIELDS_MAX
 from paxoskv.grpc.protobuf import encode
 from paxoskv.kv import permissions
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import ETCD
 from paxoskv.net import protocol
 from paxoskv.node.peers.handshake import MissingFeature
 from paxoskv.paxos.ballot import Ballot
@@ -52,15 +51,6 @@ async def test_the_first_call_names_a_member_that_has_not_consented(has_spoken, 
     assert error in call.outcome
     node.service.proposals.who_lacks = lambda feature: None
     assert (await node(methods.RANGE, b"k")).header.revision == 1
-
-
-@on_virtual_time
-async def test_the_first_call_records_the_consent_also_in_a_store_with_keys():
-    node = Direct()
-    node.handshake.announcements.is_uniform = False  # as in a cluster that is being upgraded
-    await node.put(b"k")
-    await node(methods.RANGE, b"k")
-    assert (node.machine.revision, ETCD in node.machine.features) == (1, True)
 
 
 @on_virtual_time

@@ -8,6 +8,9 @@ import pytest
 from scripts.upgrade import COMMITS, checked_out
 from tests.support import RUNS_LONG_TESTS
 
+SWITCHED = "switched to XXH64"
+"""What a node logs when its directory gets that format."""
+
 
 def earlier_release(commit, directory):
     """Extract the package of a commit, and return the command that runs it.

@@ -20,10 +20,10 @@ from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import XXH64_BYTES_MIN
-from scripts.upgrade import COMMITS, PATIENCE_S, SWITCHED
+from scripts.upgrade import COMMITS, PATIENCE_S
 from tests.backup.making import FIRST_REVISION
 from tests.nodes import config_in, running
-from tests.released.history import earlier_release, versions
+from tests.released.history import SWITCHED, earlier_release, versions
 from tests.support import eventually
 
 HERE = Path(__file__).parent

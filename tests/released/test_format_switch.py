@@ -1,4 +1,4 @@
-"""A node is killed at each sync of its switch to XXH64. 0.13.0 then starts, or refuses without calling it damaged."""
+"""A node is killed at each sync of its switch to XXH64. Its directory then opens whole."""
 
 import asyncio
 import faulthandler
@@ -17,17 +17,16 @@ from paxoskv.verification.testbed.shim.library import prepare
 from paxoskv.verification.verifier.exhaustive.kill_at_each_sync import BALLAST_BYTES, Ledger
 from paxoskv.verification.verifier.exhaustive.power_failure import Loss, read_crash_state, read_files, write_files
 from scripts.etcd.servers import call
-from scripts.upgrade import COMMITS, PATIENCE_S, SWITCHED
+from scripts.upgrade import COMMITS, PATIENCE_S
 from tests.nodes import running
-from tests.released.history import earlier_release
+from tests.released.history import SWITCHED, earlier_release
 from tests.support import eventually
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster]
 
 VALUE_BYTES = 600_000
 """Two such values make a state that `defragment` saves."""
-SYNCS_MAX = 50
-REFUSALS = {"by its format": "has format 3, made by paxoskv", "by its log": "requires a newer version"}
+SYNCS_MAX = 100
 
 
 async def write(node, ledger, *keys):
@@ -42,8 +41,6 @@ async def save(node):
 
 async def switch(node, ledger):
     with suppress(paxoskv.PaxoskvError, OSError):
-        async with paxoskv.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
-            await kv.finish_upgrade()
         await eventually(lambda: SWITCHED in node.process.output(), PATIENCE_S)
         await write(node, ledger, "new")
         await save(node)
@@ -61,34 +58,15 @@ def calls_damaged(text):
     return [line for line in text.splitlines() if "damaged" in line and "revision_times" not in line]
 
 
-async def verdict_of(cluster, build):
-    """Start a build, and return "starts" or a key of REFUSALS."""
-    node = cluster.member(1)
-    node.build = build
-    process = await cluster.start(1, may_end=True)
-
-    async def has_decided():
-        return not process.runs or await node.try_status()
-
-    await eventually(has_decided, PATIENCE_S)
-    has_started = process.runs
-    await cluster.kill(1)
-    said = process.output()
-    assert not calls_damaged(said)
-    verdict = "starts" if has_started else next((key for key, words in REFUSALS.items() if words in said), None)
-    assert verdict, said
-    return verdict
-
-
 async def test_a_kill_at_any_sync_of_the_switch_loses_nothing(tmp_path, caplog):
-    """P82. The kills begin with the batch that finishes the upgrade, and end when a new checkpoint is durable."""
+    """P82. The kills begin with the start, whose first batch brings the switch, and end with a new checkpoint."""
     faulthandler.cancel_dump_traceback_later()  # a loaded machine may need minutes, and each wait has its own deadline
     previous = earlier_release(COMMITS["0.13.0"], tmp_path / "released")
     shim = prepare(tmp_path)
     if shim.trouble is not None:
         pytest.skip(f"syncs cannot be counted here: {shim.trouble}")
     cluster = await Cluster.found(tmp_path, 1, shim, 0, {"ballast_bytes": BALLAST_BYTES}, previous, has_http=True)
-    node, durable, old, verdicts = cluster.member(1), tmp_path / "durable", Ledger(), set()
+    node, durable, old = cluster.member(1), tmp_path / "durable", Ledger()
     try:
         await cluster.start(1)
         assert await cluster.wait_until_it_answers(1, PATIENCE_S)
@@ -100,12 +78,11 @@ async def test_a_kill_at_any_sync_of_the_switch_loses_nothing(tmp_path, caplog):
             write_files(node.directory, before)
             write_files(durable, image_of(node.directory))
             node.page.reset()
+            node.page.kill_at_sync(number)
             node.build, node.durable = THIS, durable
             process = await cluster.start(1, may_end=True)
             node.durable, ledger = None, Ledger()
             ledger.acknowledged |= old.acknowledged
-            await write(node, ledger, "between")
-            node.page.kill_at_sync(node.page.counters.syncs + number)
             tasks = [asyncio.create_task(work) for work in (switch(node, ledger), process.wait())]
             done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in pending:
@@ -117,7 +94,6 @@ async def test_a_kill_at_any_sync_of_the_switch_loses_nothing(tmp_path, caplog):
             crashed = read_crash_state(node.directory, durable)
             for loss in Loss:
                 write_files(node.directory, crashed.after(loss, Random(number)))
-                verdicts.add(await verdict_of(cluster, previous))
                 async with running(cluster.config(1)), paxoskv.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
                     found = {entry.key.decode(): entry.value.decode() async for entry in kv.scan()}
                 assert not list(ledger.contradictions(found)), (number, loss)
@@ -126,6 +102,5 @@ async def test_a_kill_at_any_sync_of_the_switch_loses_nothing(tmp_path, caplog):
                 break
     finally:
         await cluster.close()
-    assert {"starts", "by its format"} <= verdicts
     assert (node.directory / NEWEST).read_bytes().startswith(Checksum.XXH64.value)
     assert before[NEWEST].startswith(Checksum.BLAKE2B.value)

@@ -13,7 +13,7 @@ from types import NoneType
 from typing import Any
 
 from paxoskv.client.admin.members import Member
-from paxoskv.client.admin.upgrade import lacks, release_rank
+from paxoskv.client.admin.upgrade import release_rank
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.tls import to_context
 from paxoskv.client.transport.connection import CONNECTION_REFUSED
@@ -159,10 +159,6 @@ class Survey:
         """The rows of the newest release that reports on a rollback. An earlier release reports on another one."""
         reporting = [row for row in self.rows if type(row.get("can_downgrade")) is bool]
         return [row for row in reporting if release_rank(row) == max(map(release_rank, reporting))]
-
-    def lacks(self, feature: str) -> bool:
-        """Whether a feature is off until the upgrade is finished."""
-        return bool(self.newest) and all(lacks(row, feature) for row in self.newest)
 
     def document(self) -> dict[str, Any]:
         """Return the document that `paxoskv status` prints."""

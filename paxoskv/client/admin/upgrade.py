@@ -23,12 +23,6 @@ _POLL_S = 0.05
 _STATUS_S = 1.0
 
 
-def lacks(status: Mapping[str, Any], feature: str) -> bool:
-    """Whether a node's status says that a feature of 0.3.0 is off until the upgrade is finished."""
-    missing = status.get("missing_features")
-    return feature in missing if isinstance(missing, (list, tuple)) else status.get("can_downgrade") is not False
-
-
 def release_rank(status: Mapping[str, Any]) -> tuple[int, ...]:
     """Return a key that sorts nodes by their release."""
     return major_and_minor(str(status.get("previous_release")))

@@ -232,7 +232,6 @@ async def test_a_service_that_lost_its_lease_is_listed_again(
         await eventually(is_listed, PATIENCE_S)
 
 
-@pytest.mark.usefixtures("old_node")
 async def test_a_service_that_cannot_be_listed_says_why(node: FakeNode) -> None:
     node.always["grant"] = refuse(protocol.UNAVAILABLE)
     async with client.connect(node.endpoint, timeout_s=1) as kv:

@@ -270,7 +270,6 @@ async def test_a_lost_answer_leaves_one_place_in_line(node: FakeNode, kv: client
     assert (node.store.machine.leases, node.store.machine.keys) == (0, 0)
 
 
-@pytest.mark.usefixtures("old_node")
 async def test_a_waiter_whose_place_is_in_doubt_leaves_the_line(node: FakeNode) -> None:
     node.always["txn"] = drop
     async with client.connect(node.endpoint, timeout_s=1) as kv:

@@ -172,7 +172,6 @@ class TestWithoutAQuorum:
 
     @pytest.mark.parametrize("name", ["grant", "txn", "range"])
     @pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), drop, hold])
-    @pytest.mark.usefixtures("old_node")
     async def test_a_limited_wait_ends_with_the_reason(
         self, node: FakeNode, name: str, wrong: Callable[..., None]
     ) -> None:
@@ -185,7 +184,6 @@ class TestWithoutAQuorum:
                 assert isinstance(error.value, Unavailable)
             node.always.clear()  # or closing would wait for what is to be given back
 
-    @pytest.mark.usefixtures("old_node")
     async def test_a_lost_grant_fails_the_acquire_as_unavailable(self, node: FakeNode) -> None:
         node.always["grant"] = drop
         async with client.connect(node.endpoint, timeout_s=0.5) as kv:
@@ -207,7 +205,6 @@ class TestWithoutAQuorum:
     "wrong", [refuse(protocol.UNAVAILABLE), refuse(protocol.OUTCOME_UNKNOWN), drop, apply_and_drop]
 )
 @pytest.mark.parametrize("name", ["grant", "txn", "range", "keep_alive"])
-@pytest.mark.usefixtures("old_node")
 async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
     node: FakeNode,
     frozen: tuple[client.Client, Clock],
@@ -439,7 +436,6 @@ async def test_a_waiter_behind_a_client_of_etcd_gets_its_turn(node, kv) -> None:
     assert await asyncio.wait_for(waiting, 1)
 
 
-@pytest.mark.usefixtures("old_node")
 async def test_a_release_between_the_read_and_the_watch_of_a_waiter_is_seen(node, kv, other) -> None:
     await (holder := Lock(other, "name")).acquire()
     node.plan["watch"].append(hold)

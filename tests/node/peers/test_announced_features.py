@@ -7,7 +7,6 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
-from paxoskv.kv.validation import FEATURES_OF_0_3
 from paxoskv.node.peers import announced_features as module
 from paxoskv.node.peers.announced_features import Announcements
 from paxoskv.storage.errors import DiskFull
@@ -77,22 +76,6 @@ async def test_a_founder_that_has_never_started_holds_back_nothing_in_a_new_clus
     assert not one.all_support("of the next release")
     upgraded = await heard(started(FakeJournal()), hello(2))
     assert (upgraded.who_lacks(EXPIRING), upgraded.all_support(EXPIRING)) == ((3, False), False)
-
-
-@pytest.mark.parametrize("seq", [1, 2], ids=["founded by it", "upgraded to it"])
-async def test_all_nodes_learn_whether_0_3_has_founded_the_cluster(seq):
-    journal, today = FakeJournal(seq), FEATURES_OF_0_3 | {"new"}
-    await heard(started(journal, features=FEATURES_OF_0_3), replace(hello(2, FEATURES_OF_0_3), is_uniform=True))
-    one = await heard(started(journal, features=today))
-    two = await heard(started(FakeJournal(), 2, today), one.hello(2))
-    for node in (started(journal, features=today), two):
-        assert (node.announcements.began_with_previous, node.announcements.is_uniform) == (seq == 1, False)
-
-
-async def test_a_new_directory_is_no_witness_of_how_the_cluster_began():
-    newcomer = started(FakeJournal(seq=1), 2, FEATURES_OF_0_3)
-    one = started(FakeJournal(), features=FEATURES_OF_0_3 | {"new"})
-    assert not (await heard(one, newcomer.hello(1))).announcements.began_with_previous
 
 
 async def test_a_damaged_row_is_ignored():

@@ -23,9 +23,13 @@ from tests.nodes import config_in, running
 pytestmark = pytest.mark.core
 
 
+NEXT = validation.FEATURES | {"a", "b"}
+PREVIOUS = validation.PREVIOUS_FEATURES
+
+
 @pytest.fixture
 async def upgraded(tmp_path, ports):
-    """The configuration of a node whose journal an earlier release has used."""
+    """The configuration of a node whose journal an earlier release has used, and whose log has no features."""
     config = replace(config_in(tmp_path, ports), ballast_bytes=0)
     async with running(config):
         pass
@@ -35,13 +39,14 @@ async def upgraded(tmp_path, ports):
     return config
 
 
-async def test_an_upgraded_cluster_can_roll_back_until_the_upgrade_is_finished(upgraded, capfd):
+async def test_an_upgraded_cluster_can_roll_back_until_the_upgrade_is_finished(upgraded, capfd, monkeypatch):
     async def say(*words):
         capfd.readouterr()
         code = await asyncio.to_thread(run, ["--endpoints", upgraded.listen_client, "--timeout", "60", *words])
         assert code == 0 or words == ("doctor",), "a slow disk is a problem for the doctor"
         return " ".join(capfd.readouterr().out.split())
 
+    monkeypatch.setattr(validation, "PREVIOUS_FEATURES", PREVIOUS - {STRICT_EXPIRY})
     async with running(upgraded) as node, paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
         await kv.put("session", "ann", ttl_s=600)
         await kv.grant(600)
@@ -56,22 +61,7 @@ async def test_an_upgraded_cluster_can_roll_back_until_the_upgrade_is_finished(u
             assert document == {"finished": True, "changed": is_changed, "dry_run": False, **asked}
     async with running(upgraded) as node:
         assert not (await node.status())["missing_features"]
-        has_new_features = validation.FEATURES > validation.PREVIOUS_FEATURES
-        verdict = "no longer possible" if has_new_features else "possible, and there is nothing to finish"
-        assert f"a rollback to the previous release is {verdict}" in await say("status")
-
-
-async def test_a_feature_of_an_earlier_release_brings_the_others_of_that_release_only(upgraded, caplog):
-    async with running(upgraded) as node, paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
-        await kv.incr("hits", ttl_s=60)
-        status = await node.status()
-    assert (status["can_downgrade"], set(status["missing_features"])) == (
-        True,
-        validation.FEATURES - validation.FEATURES_OF_0_3,
-    )
-    (line,) = (record for record in caplog.records if "a rollback" in record.message)
-    assert line.message == "ruling out a rollback to 0.2.0"
-    assert line.reason == "a command uses expiring counters"
+        assert "a rollback to the previous release is no longer possible" in await say("status")
 
 
 async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_rollback(tmp_path, ports, capfd, caplog):
@@ -87,28 +77,22 @@ async def test_a_new_cluster_needs_no_step_and_says_nothing_of_a_rollback(tmp_pa
     assert "a rollback" not in printed + caplog.text
 
 
-NEXT = validation.FEATURES | {"a", "b"}
-OLDER, PREVIOUS = validation.OLDER_FEATURES, validation.PREVIOUS_FEATURES
-
-
 @pytest.mark.parametrize(
     ("origin", "required", "needed", "after", "closed"),
     [
         ("new", set(), (), NEXT, None),
-        ("0.3.0", set(), (), validation.FEATURES_OF_0_3, None),
-        ("0.3.0", set(), ("expiring counters",), validation.FEATURES_OF_0_3, None),
-        ("older", set(), (EXPIRING,), {EXPIRING}, None),
-        ("older", OLDER, ("raise-revision",), validation.FEATURES_OF_0_3, "0.2.0"),
-        ("0.3.0", set(), (SET_QUOTA,), validation.FEATURES_OF_0_4, "0.3.0"),
-        ("older", validation.FEATURES_OF_0_3, ("raise-revision",), validation.FEATURES_OF_0_3, None),
+        ("older", set(), (), PREVIOUS, None),
+        ("older", {EXPIRING}, (SET_QUOTA,), PREVIOUS, None),
         ("older", PREVIOUS, (SET_QUOTA,), PREVIOUS, None),
         ("older", PREVIOUS, ("a",), NEXT, validation.PREVIOUS_VERSION),
-        ("older", OLDER, ("a",), NEXT, validation.PREVIOUS_VERSION),
+        ("older", set(), ("a",), NEXT, validation.PREVIOUS_VERSION),
     ],
 )
 def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin, required, needed, after, closed):
     monkeypatch.setattr(validation, "FEATURES", NEXT)
-    announcements = SimpleNamespace(is_uniform=origin == "new", began_with_previous=origin == "0.3.0")
+    announcements = SimpleNamespace(
+        is_uniform=origin == "new",
+    )
     engine = SimpleNamespace(machine=SimpleNamespace(features=frozenset(required)), ballot=(1, 1))
     upgrade = Upgrade(engine, SimpleNamespace(announcements=announcements, all_support=lambda _: True))
     for _ in range(2):
@@ -120,23 +104,38 @@ def test_a_batch_brings_the_features_of_one_release(monkeypatch, caplog, origin,
     ("third", "refusal"),
     [
         ([], "node 3 is not known to run this version: start it with this version, or remove it"),
-        ([hello(3, validation.OLDER_FEATURES)], "node 3 runs an older version: upgrade it first"),
-        ([hello(3, FEATURES)], None),
+        ([hello(3, FEATURES)], "node 3 runs an older version: upgrade it first"),
+        ([hello(3, FEATURES | NEXT)], None),
     ],
 )
-async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(third, refusal):
+async def test_an_upgrade_is_finished_only_if_all_members_are_upgraded(monkeypatch, third, refusal):
+    monkeypatch.setattr(validation, "FEATURES", NEXT)
     lab, answers = Lab(), Answers()
-    lab.mesh.handshake = await heard(started(FakeJournal(), features=FEATURES), hello(2, FEATURES), *third)
+    lab.mesh.handshake = await heard(
+        started(FakeJournal(), features=FEATURES | NEXT), hello(2, FEATURES | NEXT), *third
+    )
     service = serve(lab, KvLimits(), lambda *_: False)
     lab.elect()
     do(service.requests.parse((protocol.UPGRADE, 1, 0), answers))
     lab.settle()
     assert answers.got[1][:2] == ((protocol.NOT_CHANGED, refusal) if refusal else (protocol.OK, 0))
-    assert (STRICT_EXPIRY in lab.engine.machine.features) == (refusal is None)
+    assert ("a" in lab.engine.machine.features) == (refusal is None)
+
+
+async def test_an_idle_leader_turns_on_the_features_of_the_previous_release_without_any_member():
+    lab = Lab()
+    lab.mesh.handshake = started(FakeJournal(), features=FEATURES)
+    service = serve(lab, KvLimits(), lambda *_: False)
+    lab.elect()
+    for _ in range(2):
+        service.on_timer()
+        lab.settle()
+        assert lab.engine.machine.features == PREVIOUS
+    assert lab.engine.machine.applied_slot == lab.engine.replica.next_slot - 1 <= 2
 
 
 def test_the_features_of_the_previous_release_are_all_still_there():
-    assert validation.OLDER_FEATURES < validation.PREVIOUS_FEATURES <= validation.FEATURES
+    assert validation.PREVIOUS_FEATURES <= validation.FEATURES
 
 
 async def delete_many(kv):
@@ -150,9 +149,6 @@ async def test_a_new_cluster_deletes_many_keys_without_any_step(tmp_path, ports)
         assert (await delete_many(kv)).deleted == 10_001
 
 
-async def test_an_upgraded_cluster_names_the_step_that_lifts_its_limits(upgraded):
+async def test_an_upgraded_cluster_deletes_many_keys_without_any_step(upgraded):
     async with running(upgraded), paxoskv.connect(upgraded.listen_client, timeout_s=60) as kv:
-        with pytest.raises(paxoskv.TooLarge, match="paxoskv upgrade finish"):
-            await delete_many(kv)
-        assert await asyncio.to_thread(run, ["--endpoints", upgraded.listen_client, "upgrade", "finish"]) == 0
-        assert (await kv.delete_range("dir/")).deleted == 10_001
+        assert (await delete_many(kv)).deleted == 10_001

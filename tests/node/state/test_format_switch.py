@@ -7,7 +7,7 @@ import pytest
 import paxoskv
 from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.operations import XXH64
-from paxoskv.kv.validation import FEATURES_OF_0_4
+from paxoskv.kv.validation import FEATURES
 from paxoskv.node.state import checkpointer as module
 from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoint_framing import Checksum, Head, Unframer
@@ -32,7 +32,7 @@ def kind_of(data):
 
 async def test_the_switch_waits_for_the_feature_and_for_room_on_the_disk(tmp_path, monkeypatch):
     machine = new()
-    machine.apply(1, encode_batch(0, [OPEN], sorted(FEATURES_OF_0_4)))
+    machine.apply(1, encode_batch(0, [OPEN], sorted(FEATURES - {XXH64})))
     async with opened(tmp_path) as journal:
         checkpointer = checkpointer_of(Checkpoints(Folder(tmp_path)), journal, machine)
         await checkpointer._switch_format()

@@ -25,7 +25,6 @@ from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.migration.from_etcd.etcd_reader import OutOfStep, Source
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite, batches, differences, holds_the_same, turned_back
 from paxoskv.client import Client, Entry, Store, ops
-from paxoskv.client.admin.upgrade import lacks
 from paxoskv.client.partial_writes import Tally
 from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.transport import reply_validation
@@ -33,7 +32,6 @@ from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
 from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import commands
-from paxoskv.kv.command_schema import RaiseRevision
 from paxoskv.kv.limits import KvLimits
 
 POLL_S = 0.1
@@ -378,7 +376,7 @@ class Revision:
                 self._progress.print(
                     advice(
                         "raising the revision from {} to {} with one write each. It takes one step for"
-                        " an administrator after `paxoskv upgrade finish`. --keep-revision skips it",
+                        " an administrator. --keep-revision skips it",
                         f"{ours:,}",
                         f"{theirs + 1:,}",
                     )
@@ -386,8 +384,8 @@ class Revision:
             ours = await self._step(ours, theirs + 1)
 
     async def _jump(self, revision: int) -> bool:
-        """Go to a revision at once, unless that would rule out a rollback to an earlier release (P35)."""
-        if not self._is_admin or lacks(await self._client.status(), RaiseRevision.feature):
+        """Go to a revision at once, which only an administrator may do."""
+        if not self._is_admin:
             return False
         try:
             await self._target._write(reply_validation.write_answer, commands.raise_revision, revision)

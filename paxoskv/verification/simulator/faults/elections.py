@@ -178,7 +178,7 @@ def _want(at: SimulatedNode, successor: int) -> None:
         at.process.report(at.server.service.transfers.request, successor, _ignore)
 
 
-@fault("finish upgrade", "P35", "the upgrade is finished, which changes how keys and leases expire", per_minute=10)
+@fault("finish upgrade", "P35", "an operator finishes the upgrade", per_minute=10)
 def finish_upgrade(scene: FaultTargets, rng: Random) -> None:
     """All nodes change their behavior at the same slot, whatever happens to the leader meanwhile."""
     leader = scene.leader()

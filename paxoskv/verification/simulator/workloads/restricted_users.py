@@ -18,7 +18,6 @@ from paxoskv.client.admin import users
 from paxoskv.client.client import Client
 from paxoskv.client.transport.reply_validation import write_answer
 from paxoskv.errors import (
-    BadRequest,
     Compacted,
     OutcomeUnknown,
     Overloaded,
@@ -204,7 +203,7 @@ class Users:
         attach = rng.choice((puts[0], acquire, move, raw.txn((), puts), raw.txn([is_absent], (), puts)))
         end = rng.choice(((commands.REVOKE, lease), (commands.RELEASE, (), (), (), lease)))
         for deed in (grant, attach, end) if rng.random() < 0.3 else (grant, attach):
-            with suppress(Refused, BadRequest):  # ACQUIRE and RELEASE are bad requests until an upgrade is finished
+            with suppress(Refused):
                 await client._write(write_answer, commands.write, deed)
 
     async def _renew(self, client: Client) -> None:

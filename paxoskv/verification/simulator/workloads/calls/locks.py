@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 
 from paxoskv.client.transport.reply_validation import reply_to
-from paxoskv.errors import BadRequest, Unavailable
 from paxoskv.kv import commands, operations as raw
 from paxoskv.kv.replies import Reply
 from paxoskv.verification.simulator.workloads.calls.context import ANY, Call, CallContext
@@ -74,12 +73,7 @@ async def _read_after_pause(context: CallContext, pause_s: float) -> None:
 async def _write(context: CallContext, deed: raw.Operation, value: bytes = b"") -> Reply | None:
     """Return the reply, or None if the store has refused the write."""
     op = context.open(context.judge.attempt("write", _LINE, value or context.mark, deed))
-    try:
-        answer = await context.settle(op, context.client._write(reply_to(deed[0]), commands.write, deed))
-    except BadRequest as error:
-        if "until `paxoskv upgrade finish`" not in str(error):
-            raise
-        raise Unavailable(str(error)) from error  # a recipe would take the steps one by one
+    answer = await context.settle(op, context.client._write(reply_to(deed[0]), commands.write, deed))
     if answer is None:
         return None
     context.judge.wrote(op, answer[1])
