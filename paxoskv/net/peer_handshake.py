@@ -269,9 +269,9 @@ def decode_request(payload: bytes) -> Request | None:
 
 def _newcomer(rest: tuple[Any, ...]) -> tuple[str, int]:
     """Return the incarnation and the quota at the end of a request. Raises: ProtocolError."""
+    if not rest or not rest[0]:
+        raise ProtocolError("this request to join names no incarnation: upgrade the new node")
     incarnation, quota_bytes = items(rest[:2], 2)
-    if not incarnation:
-        raise ProtocolError("a request to join names the incarnation of the new directory")
     return _name(incarnation), number(quota_bytes)
 
 

@@ -12,7 +12,6 @@ from paxoskv.grpc.protobuf import encode
 from paxoskv.kv import permissions
 from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
-from paxoskv.node.peers.handshake import MissingFeature
 from paxoskv.paxos.ballot import Ballot
 from tests.etcd.direct import Direct, create, get, put, ready
 from tests.node.live import idle
@@ -33,24 +32,6 @@ async def test_probes_leave_an_empty_store_alone():
         assert (await node.begin(method)).responses or method in methods.NOT_OFFERED
     assert node.machine.revision == 0
     assert (await node(methods.STATUS)).header.revision == 1
-
-
-@pytest.mark.parametrize(
-    ("has_spoken", "leader", "error"),
-    [(True, 1, "member: upgrade node 3"), (False, 1, "member: start or remove node 3"), (True, None, "")],
-)
-@on_virtual_time
-async def test_the_first_call_names_a_member_that_has_not_consented(has_spoken, leader, error):
-    """P35."""
-    node = Direct()
-    node.handshake.who_lacks = node.service.proposals.who_lacks = lambda feature: MissingFeature(3, has_spoken)
-    node.leadership.leader = leader
-    call = await node.begin(methods.RANGE, b"k")
-    await asyncio.sleep(10)
-    assert ("needs the consent" in call.outcome) == (leader is not None)
-    assert error in call.outcome
-    node.service.proposals.who_lacks = lambda feature: None
-    assert (await node(methods.RANGE, b"k")).header.revision == 1
 
 
 @on_virtual_time

@@ -118,7 +118,7 @@ def test_a_peer_of_another_protocol_is_told_how_to_upgrade(version: object) -> N
 WRONG: list[Any] = [None, True, -1, 1.5, 1 << 63, (1 << 64) - 1, b"bytes", "text", [], {}, [[1]], [["x", "life", 1]]]
 
 
-@pytest.mark.parametrize("position", range(2, len(FIELDS)))
+@pytest.mark.parametrize("position", [at for at in range(2, len(FIELDS)) if at != 16])  # that one is unused
 @pytest.mark.parametrize("wrong", WRONG, ids=repr)
 def test_a_field_of_another_type_is_an_error_and_never_a_hello(position: int, wrong: Any) -> None:
     """Except where it is of the right type after all: then the hello says exactly that."""
@@ -159,7 +159,10 @@ def test_a_hello_with_too_many_known_peers_is_refused() -> None:
 def test_a_damaged_question_of_a_newcomer_is_understood_or_refused() -> None:
     """H1: whatever comes of it is a request, something else, or a fault of the sender."""
     rng, understood = Random(7), 0
-    for question in (encode(PEER_MAGIC, REJOIN, "host2:7400"), encode(PEER_MAGIC, JOIN, "host2:7400", 2)):
+    for question in (
+        encode(PEER_MAGIC, REJOIN, "host2:7400", "new", 0),
+        encode(PEER_MAGIC, JOIN, "host2:7400", 2, "new", 0),
+    ):
         assert isinstance(decode_request(question), Request)
         for _ in range(3_000):
             damaged = bytearray(question)

@@ -34,14 +34,14 @@ from tests.client.admin.rows import answering
 )
 def test_a_lifetime_decides_by_the_clock_of_its_node(whose: str, start: float, end: float, what: str | None) -> None:
     lifetimes = {whose: {"start_s": start * DAY_S, "end_s": end * DAY_S}}
-    row = answering(1, time_s=0.0, certificate_lifetimes=lifetimes, certificate_days_left=0, authority_days_left=0)
+    row = answering(1, time_s=0.0, certificate_lifetimes=lifetimes)
     assert [problem.what for problem in problems(Survey((row,)))] == ([what] if what else [])
 
 
 @pytest.mark.parametrize("lifetimes", [None, "soon", {"node": {"end_s": 1.0}}])
-def test_without_readable_lifetimes_the_days_decide(lifetimes: object) -> None:
-    row = answering(1, time_s=0.0, certificate_lifetimes=lifetimes, certificate_days_left=29, authority_days_left=60)
-    assert [problem.what for problem in problems(Survey((row,)))] == ["The certificate of node 1 expires in 29 days"]
+def test_without_readable_lifetimes_nothing_is_reported(lifetimes: object) -> None:
+    row = answering(1, time_s=0.0, certificate_lifetimes=lifetimes)
+    assert not list(problems(Survey((row,))))
 
 
 @pytest.mark.parametrize(

@@ -23,6 +23,10 @@ def test_a_healthy_cluster_has_no_problems() -> None:
     assert verdict(picture, []) == "All is well"
 
 
+def expiring(whose: str, days: int) -> dict[str, Any]:
+    return answering(3, time_s=1e9, certificate_lifetimes={whose: {"start_s": 0.0, "end_s": 1e9 + days * 86_400}})
+
+
 @pytest.mark.parametrize(
     ("row", "what", "remedy"),
     [
@@ -40,14 +44,14 @@ def test_a_healthy_cluster_has_no_problems() -> None:
             "Node 3: node 3 began",
             "Mismatched initial states",
         ),
-        (answering(3, certificate_days_left=12), "The certificate of node 3 expires in 12 days", "certs renew"),
+        (expiring("node", 12), "The certificate of node 3 expires in 12 days", "certs renew"),
         (
-            answering(3, certificate_days_left=0),
-            "The certificate of node 3 expires today or has expired",
+            expiring("node", 0),
+            "The certificate of node 3 has expired",
             "certs renew",
         ),
         (
-            answering(3, authority_days_left=40),
+            expiring("authority", 40),
             "A CA expires in 40 days, which invalidates all its certificates",
             "Replacing the CA",
         ),

@@ -21,7 +21,10 @@ TROUBLES = {
     "another version": {"version": "9.0"},
     "no rollback": {"can_downgrade": False},
     "a slow disk": {"fsync_p99_ms": 500.0},
-    "a certificate": {"certificate_days_left": 1, "authority_days_left": 1},
+    "a certificate": {
+        "time_s": 1e9,
+        "certificate_lifetimes": {whose: {"start_s": 0.0, "end_s": 1e9} for whose in ("node", "authority")},
+    },
     "a clock": {"clock_ahead_s": 60.0},
     "another state": {"digest": "other"},
 }

@@ -233,7 +233,7 @@ async def test_a_service_that_lost_its_lease_is_listed_again(
 
 
 async def test_a_service_that_cannot_be_listed_says_why(node: FakeNode) -> None:
-    node.always["grant"] = refuse(protocol.UNAVAILABLE)
+    node.always["acquire"] = refuse(protocol.UNAVAILABLE)
     async with client.connect(node.endpoint, timeout_s=1) as kv:
         with pytest.raises(Unavailable):
             await Registration(kv, "web", "me").__aenter__()

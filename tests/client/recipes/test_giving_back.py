@@ -76,7 +76,7 @@ async def test_a_waiter_that_is_cancelled_repeatedly_leaves_the_line(
 
 
 async def test_a_lease_granted_to_a_cancelled_caller_is_revoked(node: FakeNode, kv: client.Client) -> None:
-    node.plan["grant"].append(hold)
+    node.plan["acquire"].append(hold)
     entering = asyncio.create_task(stay(Lock(kv, "name", ttl_s=600), asyncio.Event()))
     await eventually(lambda: node.held, PATIENCE_S)
     await cancel_until_done(entering)

@@ -13,7 +13,7 @@ from paxoskv.client import Lock, Queue, RWLock, Semaphore, ops
 from paxoskv.client.recipes.locks import Holding
 from paxoskv.client.recipes.retry import asking
 from paxoskv.client.recipes.wait_queue import NEAR_MAX
-from paxoskv.errors import BadRequest, GuardFailed, LeaseLost, OutcomeUnknown, Unavailable
+from paxoskv.errors import BadRequest, GuardFailed, LeaseLost
 from paxoskv.kv.wait_queues import count_holders
 from paxoskv.net import protocol
 from tests.client.fake import FakeNode, apply_and_drop, drop, hold, refuse
@@ -268,14 +268,6 @@ async def test_a_lost_answer_leaves_one_place_in_line(node: FakeNode, kv: client
         assert [entry.created async for entry in kv.scan("")] == [lock.token]
         assert node.store.machine.leases == 1
     assert (node.store.machine.leases, node.store.machine.keys) == (0, 0)
-
-
-async def test_a_waiter_whose_place_is_in_doubt_leaves_the_line(node: FakeNode) -> None:
-    node.always["txn"] = drop
-    async with client.connect(node.endpoint, timeout_s=1) as kv:
-        with pytest.raises((OutcomeUnknown, Unavailable)):
-            await Lock(kv, "name").acquire()
-        assert node.store.machine.leases == 0
 
 
 async def test_the_holder_can_be_asked_for(kv: client.Client) -> None:

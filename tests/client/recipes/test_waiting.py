@@ -170,12 +170,9 @@ async def test_an_invalid_timeout_is_refused(kv: client.Client, limit: float, mo
 class TestWithoutAQuorum:
     """No node can say whose turn it is, and nobody may say that it is somebody else's."""
 
-    @pytest.mark.parametrize("name", ["grant", "txn", "range"])
     @pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), drop, hold])
-    async def test_a_limited_wait_ends_with_the_reason(
-        self, node: FakeNode, name: str, wrong: Callable[..., None]
-    ) -> None:
-        node.always[name] = wrong
+    async def test_a_limited_wait_ends_with_the_reason(self, node: FakeNode, wrong: Callable[..., None]) -> None:
+        node.always["acquire"] = wrong
         async with client.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
             for limit in ({"timeout_s": 0.05}, {"blocking": False}):
                 with pytest.raises(NoAnswer, match="the lock 'name': no node answered in time") as error:
@@ -185,7 +182,7 @@ class TestWithoutAQuorum:
             node.always.clear()  # or closing would wait for what is to be given back
 
     async def test_a_lost_grant_fails_the_acquire_as_unavailable(self, node: FakeNode) -> None:
-        node.always["grant"] = drop
+        node.always["acquire"] = drop
         async with client.connect(node.endpoint, timeout_s=0.5) as kv:
             with pytest.raises(Unavailable, match="the lock 'name' was not acquired"):
                 await Lock(kv, "name").acquire()
@@ -204,7 +201,7 @@ class TestWithoutAQuorum:
 @pytest.mark.parametrize(
     "wrong", [refuse(protocol.UNAVAILABLE), refuse(protocol.OUTCOME_UNKNOWN), drop, apply_and_drop]
 )
-@pytest.mark.parametrize("name", ["grant", "txn", "range", "keep_alive"])
+@pytest.mark.parametrize("name", ["acquire", "range", "keep_alive"])
 async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
     node: FakeNode,
     frozen: tuple[client.Client, Clock],
@@ -221,7 +218,7 @@ async def test_a_waiter_stands_in_line_again_through_whatever_goes_wrong(
     node.store.pass_time(TTL_S + 0.001)
     clock.now_s += TTL_S
     stopped._state.keeper._look()
-    await eventually(lambda: len(node.received("grant")) >= 3, PATIENCE_S)
+    await eventually(lambda: len(node.received("acquire")) >= 3, PATIENCE_S)
     assert not waiting.done()
     await holder.release()
     assert await asyncio.wait_for(waiting, PATIENCE_S)

@@ -6,12 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from paxoskv.kv.operations import EXPIRING, STRICT_EXPIRY
 from paxoskv.node.peers import announced_features as module
 from paxoskv.node.peers.announced_features import Announcements
 from paxoskv.storage.errors import DiskFull
 from paxoskv.storage.records import ANNOUNCEMENTS, PeerRecord
-from tests.node.announced import NEW, OLD, FakeJournal, heard, hello, started
+from tests.node.announced import LATEST, NEW, OLD, FakeJournal, heard, hello, started
 from tests.storage.journals import opened
 from tests.support import eventually
 
@@ -23,7 +22,7 @@ async def test_features_and_addresses_of_a_dead_member_survive_a_restart(tmp_pat
         await heard(started(journal), hello(2), hello(3))
     async with opened(tmp_path) as journal:
         again = started(journal)
-    assert again.who_lacks(STRICT_EXPIRY) is None
+    assert again.who_lacks(LATEST) is None
     assert (again.client_endpoints[3], again.etcd_urls[3]) == ("client:3", "http://etcd:3")
     assert again.announcements.is_uniform
 
@@ -33,13 +32,13 @@ async def test_a_node_that_was_away_learns_of_an_upgrade_or_a_downgrade_from_the
         one = await heard(started(FakeJournal()), hello(3, before))
         two = await heard(started(FakeJournal(), 2), hello(3, after, seq=6, to_node=2))
         journal = one.announcements._journal
-        assert (await heard(started(journal), two.hello(1))).who_lacks(STRICT_EXPIRY) == lacking
+        assert (await heard(started(journal), two.hello(1))).who_lacks(LATEST) == lacking
 
 
 async def test_a_direct_announcement_overrides_an_earlier_report_by_another_member():
     two = await heard(started(FakeJournal(), 2), hello(3, NEW, to_node=2))
     one = await heard(started(FakeJournal()), hello(3, OLD), two.hello(1))
-    assert one.who_lacks(STRICT_EXPIRY) == (3, True)
+    assert one.who_lacks(LATEST) == (3, True)
 
 
 async def test_saved_features_are_void_after_an_older_version_has_run_here():
@@ -48,7 +47,7 @@ async def test_saved_features_are_void_after_an_older_version_has_run_here():
     await heard(started(journal), hello(2), hello(3))
     journal.peers[3] = PeerRecord("life-3", 99)
     again = await heard(started(journal), hello(2))
-    assert again.who_lacks(STRICT_EXPIRY) == (3, False)
+    assert again.who_lacks(LATEST) == (3, False)
     assert again.etcd_urls[3] == "http://etcd:3"
     assert not again.announcements.is_uniform
 
@@ -72,10 +71,10 @@ async def test_a_cluster_is_uniform_until_any_node_has_seen_another_version(seq,
 
 async def test_a_founder_that_has_never_started_holds_back_nothing_in_a_new_cluster():
     one = await heard(started(FakeJournal(seq=1)), hello(2))
-    assert (one.who_lacks(STRICT_EXPIRY), one.all_support(STRICT_EXPIRY)) == (None, True)
+    assert (one.who_lacks(LATEST), one.all_support(LATEST)) == (None, True)
     assert not one.all_support("of the next release")
     upgraded = await heard(started(FakeJournal()), hello(2))
-    assert (upgraded.who_lacks(EXPIRING), upgraded.all_support(EXPIRING)) == ((3, False), False)
+    assert (upgraded.who_lacks(LATEST), upgraded.all_support(LATEST)) == ((3, False), False)
 
 
 async def test_a_damaged_row_is_ignored():
