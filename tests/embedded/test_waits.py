@@ -136,7 +136,7 @@ def test_a_replica_whose_cluster_exists_gives_the_founder_no_ticket():
     assert founding.answer(Question("", 1, 2)) == ("", "", 'it is empty too, and has initial_cluster_state="existing"')
 
 
-async def test_a_client_with_a_token_does_not_use_the_older_nodes_of_a_cluster_that_is_listed_by_mistake(monkeypatch):
+async def test_a_client_with_a_token_does_not_use_a_cluster_without_one_that_is_listed_by_mistake(monkeypatch):
     async def check(*addresses, part="voter"):
         status = {"members": [{"address": address, "part": part} for address in addresses]}
         monkeypatch.setattr(client_routing, "node_status", AsyncMock(return_value=status))

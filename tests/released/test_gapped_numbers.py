@@ -37,6 +37,8 @@ async def test_a_burst_runs_once_under_a_leader_of_either_version_and_the_digest
     cluster[3].through = ["env", f"PYTHONPATH={tmp_path / 'released'}", "PYTHONSAFEPATH=1"]
     async with cluster, cluster.connect() as kv:
         counts = []
+        await kv.put("first", "")
+        await cluster.agreement()  # A node takes over only when it is connected.
         for leader in (3, 1):
             await kv.transfer(leader)
             await asyncio.gather(*(kv.put(f"key/{at}", "v") for at in range(1500)))

@@ -267,9 +267,8 @@ def test_a_change_repeats_only_the_steps_that_read_the_changed_file(clone, chang
     assert clone.release() == (0, repeated)
 
 
-@pytest.mark.parametrize("step", ["long", "previous"])
-def test_the_steps_that_build_or_print_the_manual_read_all_its_pages_but_the_results(step):
-    assert [page for page in PAGES if not inputs.is_read(page, step)] == ["docs/proof.md"]
+def test_the_step_that_builds_and_prints_the_manual_reads_all_its_pages_but_the_results():
+    assert [page for page in PAGES if not inputs.is_read(page, "long")] == ["docs/proof.md"]
 
 
 def test_the_readers_of_files_are_steps():

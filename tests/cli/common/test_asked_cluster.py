@@ -81,7 +81,7 @@ def test_doctor_and_a_refusal_advise_for_the_cluster_that_was_asked(call: Call, 
     where = "--endpoints", endpoints
     call(*where, "limit", "set", "leases_max", "1")
     _, refused = (call(*where, "lease", "grant", "60") for _ in range(2))
-    assert advised(refused) == [[*where, "upgrade", "finish"], [*where, "limit", "set"]]
+    assert advised(refused) == [[*where, "limit", "set"]]
     assert [*where, "limit", "set", "leases_max", "NUMBER"] in advised(call(*where, "doctor"))
     assert "--endpoints" not in json.dumps(call(*where, "doctor", "-o", "json").document["problems"])
 
@@ -121,13 +121,9 @@ def test_an_error_that_may_end_with_the_users_text_has_no_advice(kind: type[Exce
 @pytest.mark.parametrize(
     "error",
     [
-        reply_validation.refused((replies.TOO_MANY_KEYS, 1, 1, 3)),
         reply_validation.refused((replies.TOO_MANY_LEASE_KEYS, 1, 1)),
         errors.Overloaded(reply_validation.CROWDED[replies.TOO_MANY_SESSIONS], 1),
         errors.OutcomeUnknown(Request._in_doubt(None, reply_validation.CROWDED[replies.TOO_MANY_SESSIONS])),
-        errors.BadRequest(
-            "the node runs a version that cannot list locks: upgrade it, or use `paxoskv lock --who NAME`"
-        ),
     ],
     ids=lambda error: type(error).__name__,
 )

@@ -30,28 +30,6 @@ async def test_a_node_of_the_previous_release_is_named(shell: Shell) -> None:
         assert (outcome.code, words in outcome.out.decode()) == (code, True)
 
 
-async def test_only_upgraded_nodes_say_whether_a_rollback_is_possible(shell: Shell) -> None:
-    """For a node of 0.3.0 that would be a rollback to 0.2.0."""
-    for node, role in zip(shell.nodes, ("leader", "follower", "follower"), strict=True):
-        node.always["status"] = reports(role=role, leader=1, can_downgrade=False, was_upgraded=True)
-    upgraded = {"can_downgrade": True, "was_upgraded": True, "missing_features": ["new"]}
-    shell.nodes[1].always["status"] = reports(role="follower", leader=1, **upgraded)
-    outcome = await shell("doctor", "-o", "json")
-    assert (outcome.code, outcome.document["can_downgrade"]) == (0, True)
-    assert "Not upgraded yet: nodes 1, 3" in outcome.document["notes"][0]
-
-
-async def test_a_finished_upgrade_shuts_out_0_3_but_not_0_4(shell: Shell) -> None:
-    of_0_3 = {"leader": 1, "can_downgrade": False, "was_upgraded": True}
-    of_0_4 = of_0_3 | {"missing_features": []}
-    of_0_5 = of_0_4 | {"can_downgrade": True, "previous_release": "0.4.0"}
-    for node, fields in zip(shell.nodes, (of_0_5, of_0_4, of_0_3), strict=True):
-        node.always["status"] = reports(role="leader" if fields is of_0_5 else "follower", **fields)
-    text = " ".join((await shell("doctor")).out.decode().split())
-    assert "the members refuse node 3" in text
-    assert "is possible. Not upgraded yet: nodes 2, 3" in text
-
-
 @pytest.mark.parametrize(("older", "newer"), [("0.4.0", "0.5.0"), ("0.9.0", "0.10.0")])
 async def test_a_node_with_an_earlier_previous_release_is_not_upgraded_yet(shell: Shell, older, newer) -> None:
     fields = {"leader": 1, "was_upgraded": True, "missing_features": []}

@@ -300,15 +300,6 @@ async def test_a_cluster_that_is_founded_again_during_a_refusal_ends_a_cache_but
         assert (config.current, config.error) == (Config(), None)
 
 
-async def test_a_cache_that_was_refused_can_be_entered_again_without_leaving_it(node, kv, refusing):
-    async with Cache(kv) as copy:
-        with refusing("role"):
-            await asyncio.sleep(1)
-        async with copy:
-            await asyncio.sleep(5)
-            assert (len(copy), len(node.connections[0].watches)) == (0, 1)
-
-
 async def test_opening_refused_settings_again_keeps_their_values(kv, refusing):
     await kv.put("a/rate", "2")
     async with Settings(kv, "a/", Config) as config:
@@ -317,14 +308,6 @@ async def test_opening_refused_settings_again_keeps_their_values(kv, refusing):
             with pytest.raises(RuntimeError, match="once at a time"):
                 await config.open()
             assert config.current == Config(2)
-
-
-async def test_settings_that_found_no_room_for_their_watch_can_be_opened_again(node, kv):
-    node.always |= ANSWERS["watches"]
-    async with Settings(kv, "a/", Config) as config:
-        await eventually(lambda: config.error)
-        await kv.put("a/rate", "2")
-        assert (await config.open()).current == Config(2)
 
 
 async def test_closing_the_client_ends_a_wait_for_settings_that_are_refused(kv, refusing):

@@ -9,6 +9,7 @@ from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
 from paxoskv.node.read_executor import Reading
+from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.node.request_types import Caller, Refusal, ShortCall
 from tests.kv.users import LIMITS
 from tests.node.access.harness import Race, Somebody, denials
@@ -17,7 +18,14 @@ from tests.node.lab import do
 pytestmark = pytest.mark.core
 
 COUNTER = ops.incr(b"jobs/n", 1, 60_000)
-"""It needs a feature that the log does not require yet."""
+
+
+@pytest.fixture
+def race(monkeypatch):
+    """A cluster that was upgraded from a release without the feature that COUNTER needs."""
+    monkeypatch.setattr(validation, "PREVIOUS_FEATURES", validation.PREVIOUS_FEATURES - {"expiring counters"})
+    monkeypatch.setattr(Upgrade, "_was_upgraded", True)
+    return Race()
 
 
 @pytest.mark.parametrize("audit_writes", [False, True])
@@ -54,8 +62,7 @@ def test_the_leader_audits_a_write_that_a_follower_has_let_pass(caplog):
 
 
 @pytest.mark.parametrize("revocation", ["in the same batch", "in flight", "overtakes"])
-def test_a_write_that_races_a_revocation_uses_no_new_feature(caplog, revocation):
-    race = Race()
+def test_a_write_that_races_a_revocation_uses_no_new_feature(race, caplog, revocation):
     large = [ops.put(b"jobs/large", bytes(1 << 17))] * (revocation == "overtakes")
     command, before = (
         race.command("ana", commands.write, ops.txn([], [COUNTER, *large])),
@@ -80,8 +87,7 @@ def test_a_write_that_races_a_revocation_uses_no_new_feature(caplog, revocation)
     assert "a rollback" not in caplog.text
 
 
-def test_a_permitted_write_that_meets_another_change_succeeds_when_it_is_repeated(caplog):
-    race = Race()
+def test_a_permitted_write_that_meets_another_change_succeeds_when_it_is_repeated(race, caplog):
     race.send("root", race.command("root", commands.govern, (permissions.TAKE, "ana", "readers")))
     race.send("ana", command := race.command("ana", commands.write, COUNTER))
     race.lab.settle()
