@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from typing import Any
 
 import msgspec
@@ -24,7 +23,8 @@ def test_a_healthy_cluster_has_no_problems() -> None:
 
 
 def expiring(whose: str, days: int) -> dict[str, Any]:
-    return answering(3, time_s=1e9, certificate_lifetimes={whose: {"start_s": 0.0, "end_s": 1e9 + days * 86_400}})
+    lifetimes = {whose: {"start_s": 0.0, "end_s": 1e9 + days * 86_400}}
+    return answering(3, certificate_lifetimes=lifetimes) | {"time_s": 1e9}
 
 
 @pytest.mark.parametrize(
