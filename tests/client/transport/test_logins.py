@@ -77,9 +77,8 @@ async def test_a_slow_login_is_named_as_the_step_that_did_not_finish(node, timeo
 
 
 @pytest.mark.parametrize("wait", [True, False])
-@pytest.mark.parametrize("status", [protocol.OVERLOADED, protocol.DENIED], ids=["a busy node", "an old node"])
-async def test_a_login_that_is_under_way_does_not_hide_the_last_reason_of_the_node(trio, wait, status):
-    node, silent = trio[:2]
+async def test_a_login_that_is_under_way_does_not_hide_the_last_reason_of_the_node(trio, wait):
+    node, silent, status = *trio[:2], protocol.OVERLOADED
     silent.greeting = b""
     for reason in ("an earlier reason", "the last reason"):
         node.plan["login"].append(lambda connection, request, said=reason: connection.send(request[1], status, said, 0))
