@@ -231,7 +231,7 @@ class Listing:
 
     def folder(self, prefix: bytes, start: bytes, limit: int) -> tuple[list[Child], bytes | None]:
         """Return a page of `children` at one revision, and where the next one starts. Raises: Expiring, NoRoom."""
-        page: _Page[Child] = _Page(limit, PAGE_BYTES_MAX)
+        page: _Page[Child] = _Page(limit or PAGE_KEYS_MAX, PAGE_BYTES_MAX)
         cost = 0
         for some in self.children(prefix, start):
             cost += _cost_of(some)
@@ -288,7 +288,7 @@ class Listing:
 
     def sized_folder(self, prefix: bytes, start: bytes, limit: int) -> Steps[tuple[list[Sized], bytes | None]]:
         """Return a page of `sizes`, and where the next one starts."""
-        page: _Page[Sized] = _Page(min(limit, SIZED_KEYS), SMALL_BYTES)
+        page: _Page[Sized] = _Page(min(limit or SIZED_KEYS, SIZED_KEYS), SMALL_BYTES)
         for some in self.sizes(prefix, start):
             if page.add(some):
                 break

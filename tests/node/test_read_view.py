@@ -13,7 +13,6 @@ from paxoskv.net import protocol
 from paxoskv.node import ls_and_history, read_view as views
 from paxoskv.node.client_port.batched_requests import Bundles
 from paxoskv.node.client_port.reads import ReadRequests
-from paxoskv.node.lock_holder_lookup import HolderLookup
 from paxoskv.node.ls_and_history import Listing, Readable
 from paxoskv.node.read_executor import Reading
 from paxoskv.node.read_view import View
@@ -42,7 +41,6 @@ READS = {
     "a past page": past_page,
     "changes": lambda view: listing(view).changes(KEY, 0, 9),
     "versions": lambda view: listing(view).versions(KEY, 0, 9),
-    "holders": lambda view: HolderLookup(listing(view)).named(b"jobs/name", b""),
 }
 
 
@@ -152,7 +150,7 @@ async def test_a_view_counts_the_work_of_each_read():
         (views.PAST_KEYS, lambda view: view.record_at(b"k1", 11)),
         (10, lambda view: view.own_lease(lease, b"", 99, 999)),
         (PAGE_KEYS_MAX, lambda view: view.leases(0, 1)),
-        (10 * ls_and_history.SEEK_KEYS, lambda view: Listing(view, b"k", b"l").folder(b"k", b"", 0)),
+        (10 + ls_and_history.SEEK_KEYS, lambda view: Listing(view, b"k", b"l").folder(b"k", b"", 0)),
         (10, lambda view: Listing(view, b"k", b"l").sized_folder(b"k", b"", 0)),
         (PAGE_KEYS_MAX, lambda view: Listing(view, b"k", b"l").versions(b"k1", 0, 1)),
     ):
@@ -170,7 +168,7 @@ async def test_the_pages_of_a_folder_are_bounded_and_have_each_child_once(monkey
     await node.put(b"a/1", b"a/2", b"bb", b"c/1", b"dd", b"ee")
     while start is not None:
         *_, found, start = await node.ask(kind, protocol.STALE, b"", start, limit)
-        pages.append([child.name for child in found])
+        pages.append([name for name, *_ in found])
     assert (list(map(len, pages)), b" ".join(map(b" ".join, pages))) == (lengths, b"a/ bb c/ dd ee")
 
 
