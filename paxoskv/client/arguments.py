@@ -16,6 +16,7 @@ from paxoskv.net.field_validation import NUMBER_MAX
 from paxoskv.net.protocol import prefix_end
 
 T = TypeVar("T")
+Text = str | bytes
 
 _SECONDS_BITS_MAX = 1_000
 """A larger number of seconds cannot be added to a clock's time, which is a float."""

@@ -24,6 +24,7 @@ from typing import Any, Literal, get_args
 from paxoskv.client.arguments import (
     Interval,
     Revisions,
+    Text,
     interval,
     to_bounds,
     to_bytes,
@@ -32,7 +33,7 @@ from paxoskv.client.arguments import (
     to_revision,
     to_signed,
 )
-from paxoskv.client.calls.base import LeaseLike, Text, attachment, lease_id
+from paxoskv.client.lease_arguments import LeaseLike, attachment, lease_id
 from paxoskv.client.outcomes import Deleted, Page, Written
 from paxoskv.client.range_deletions import EmptyDeletion, RangeDeletion
 from paxoskv.client.results import Entry, SortedResult, TxnResult

@@ -22,11 +22,12 @@ from paxoskv.client.safe_logging import Log
 from paxoskv.client.warn_once import warn_once
 from paxoskv.errors import BadRequest
 
-log = Log(__name__)
+LOGGER = "paxoskv.client.read_back"  # The manual names it.
+log = Log(LOGGER)
 
 _CHANGED = (
     "%s will not be read back as it was written. Declare its exact type, do not exclude it, and let its validator undo"
-    f" its serializer. If the change is intended, silence the logger {__name__}"
+    f" its serializer. If the change is intended, silence the logger {LOGGER}"
 )
 _LOST = (
     "not written: {} would be lost when it is read back. Declare its exact type, give each class of a union a"

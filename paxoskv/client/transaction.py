@@ -13,10 +13,10 @@ from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, TypeVar
 
 from paxoskv.client import ops
-from paxoskv.client.arguments import interval, to_bytes, to_key
-from paxoskv.client.calls.base import LeaseLike, Text
+from paxoskv.client.arguments import Text, interval, to_bytes, to_key
 from paxoskv.client.calls.watches import WatchCalls, read_all
 from paxoskv.client.conflicts import Conflicts
+from paxoskv.client.lease_arguments import LeaseLike
 from paxoskv.client.results import Entry
 from paxoskv.client.steps import Operation
 from paxoskv.client.tracing.decorators import without_spans

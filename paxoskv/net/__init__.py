@@ -7,6 +7,7 @@ Where to start reading: `frames` (message boundaries), then `protocol` (client m
 - Peer messages: `peer_handshake`, `founding_messages` (before a cluster exists), `join_request_messages` (a replica
   asks to be added), `split_brain_messages` (whether two nodes belong together), `paxos_codec`, `wire_error_strings`
   (words of refusals that others parse).
+- `peer_names` checks the certificates of peers.
 - Clients: `client_identity` (what a hello says of its program), `client_reports` (lists and blocks of clients).
 - Validation: `field_validation`, `fast_decoding` (a fast path for common messages).
 - Connections: `stream` (either side), `peer_link` (outgoing, to one peer), `one_shot_request` (one question),

@@ -9,15 +9,11 @@ A host name such as `node-2.example.com` has the same form. `cluster_of` says ho
 
 from __future__ import annotations
 
-import asyncio
 import re
-import ssl
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from paxoskv.internal.command_lines import command_line
-from paxoskv.internal.untrusted_input import prose
-from paxoskv.net.peer_handshake import Refused
 from paxoskv.net.tls import BadCertificates
 
 ANY = "any"
@@ -89,29 +85,3 @@ def cluster_of(certificate: Mapping[str, Any], node: int) -> str:
     if clusters:
         remedy = f"To choose among them, issue one with the common name {wanted} and the organization CLUSTER"
     raise BadCertificates(f"it has to name {wanted} once, and names {named}. {remedy}")
-
-
-class PeerNames:
-    """Verifies the identity of peers by their certificates.
-
-    dialling: the context for outgoing connections. cluster: see `cluster_of`.
-    on_known: called with each verified connection.
-    """
-
-    def __init__(
-        self,
-        dialling: ssl.SSLContext,
-        cluster: str,
-        on_known: Callable[[asyncio.BaseTransport], None] = lambda transport: None,
-    ) -> None:
-        self.dialling = dialling
-        self._cluster = cluster
-        self._on_known = on_known
-
-    def check(self, transport: asyncio.BaseTransport, node: int) -> None:
-        """Raises: Refused, if the other side of a connection does not have the certificate of `node`."""
-        names, wanted = names_in(transport.get_extra_info("peercert") or {}), node_name(node, self._cluster)
-        if wanted not in names and node_name(ANY, self._cluster) not in names:
-            told = prose(", ".join(names)) or "no node"
-            raise Refused(f"the certificate of node {node} has to name {wanted}, and this one names {told}")
-        self._on_known(transport)

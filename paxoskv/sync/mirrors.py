@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, Generic, Self, TypeVar, overload
 
 from paxoskv import client as aio
-from paxoskv.client.calls.base import Text
+from paxoskv.client.arguments import Text
 from paxoskv.client.codecs import Codec
 from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.errors import PaxoskvError, Unavailable

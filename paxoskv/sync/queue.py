@@ -8,7 +8,7 @@ from functools import partial
 
 from paxoskv import client as aio
 from paxoskv.client import process_hooks
-from paxoskv.client.calls.base import Text
+from paxoskv.client.arguments import Text
 from paxoskv.client.native_threads import start_real_thread, work_starter
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.queue_items import Item

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from paxoskv.client import internals_for_recipes
-from paxoskv.client.client import Client
+from paxoskv.client.store import Store
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.cluster_features import QUEUES
 from paxoskv.errors import BadRequest
@@ -16,7 +16,7 @@ class _Page(reply_validation.Read):
     resume: bytes | None
 
 
-async def queue_reports(kv: Client) -> list[QueueReport]:
+async def queue_reports(kv: Store) -> list[QueueReport]:
     """Return the queues that the client may read. Raises: PermissionDenied; BadRequest if the node is too old."""
     if not internals_for_recipes.features(kv).supports(QUEUES):
         raise BadRequest("the node runs a version that cannot find queues: upgrade it")

@@ -6,8 +6,8 @@ from collections.abc import AsyncIterator, Sequence
 from operator import attrgetter
 
 from paxoskv.client import ops
-from paxoskv.client.arguments import Interval, Revisions, interval, to_bounds, to_int, to_revision
-from paxoskv.client.calls.base import Calls, Consistency, Text, explained, read_mode, to_limit
+from paxoskv.client.arguments import Interval, Revisions, Text, interval, to_bounds, to_int, to_revision
+from paxoskv.client.calls.base import Calls, Consistency, explained, read_mode, to_limit
 from paxoskv.client.calls.keys import txn_parser
 from paxoskv.client.range_deletions import refuse_slips
 from paxoskv.client.results import (

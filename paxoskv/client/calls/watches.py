@@ -8,8 +8,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from functools import partial
 from typing import Generic, TypeVar
 
-from paxoskv.client.arguments import Interval, interval, to_key, to_revision
-from paxoskv.client.calls.base import Consistency, Text
+from paxoskv.client.arguments import Interval, Text, interval, to_key, to_revision
+from paxoskv.client.calls.base import Consistency
 from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.events import Event

@@ -9,8 +9,7 @@ from functools import partial
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar, cast, overload
 
-from paxoskv.client.arguments import to_bytes
-from paxoskv.client.calls.base import Text
+from paxoskv.client.arguments import Text, to_bytes
 from paxoskv.client.codecs import Codec
 from paxoskv.client.events import Event
 from paxoskv.client.recipes.mirror import Mirror

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from paxoskv.client import internals_for_recipes
+from paxoskv.client.consumer_memory import ConsumerMemory
 from paxoskv.client.recipes import clock_periods
 from paxoskv.client.recipes.retry import cancel_all
 from paxoskv.client.store import Store
@@ -22,7 +23,7 @@ async def seconds_ahead(kv: Store) -> float:
     A node is asked once, and again only when the date jumps beyond what its answer allows. The other nodes are asked
     only if that one disagrees, because it may be the one that is wrong. Raises: PaxoskvError.
     """
-    memory, loop = internals_for_recipes.consumer_memory(kv), asyncio.get_running_loop()
+    memory, loop = internals_for_recipes.shared(kv, ConsumerMemory), asyncio.get_running_loop()
 
     def ahead_s() -> float:
         return clock_periods.now_s() - (loop.time() + memory.date_offset_s)

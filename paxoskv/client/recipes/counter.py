@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.client.arguments import to_key, to_signed
-from paxoskv.client.calls.base import Text
+from paxoskv.client.arguments import Text, to_key, to_signed
 from paxoskv.client.recipes.wait_queue import to_store
 from paxoskv.client.store import Store
 from paxoskv.client.tracing.decorators import Subject, traced

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 
 from paxoskv.client.arguments import to_int, to_seconds
-from paxoskv.client.calls.base import attachment
+from paxoskv.client.lease_arguments import attachment
 from paxoskv.client.ops import Compare
 from paxoskv.client.recipes.job_decisions import LONGEST_S
 from paxoskv.client.recipes.queue_records import Origin, Writes

@@ -17,6 +17,7 @@ from random import Random
 from typing import NamedTuple
 
 from paxoskv.client import internals_for_recipes, ops
+from paxoskv.client.consumer_memory import ConsumerMemory
 from paxoskv.client.recipes import clock_periods, queue_records
 from paxoskv.client.recipes.clock_check import seconds_ahead
 from paxoskv.client.recipes.job_schedules import Span
@@ -68,7 +69,9 @@ class Mover:
         self._what = what
         self._keyed = KeyedItems(kv, keys, what)
         self._loop = asyncio.get_running_loop()
-        self._shared = internals_for_recipes.consumer_memory(kv).moving(kv.whole_key(keys.base), self._loop.time())
+        self._shared = internals_for_recipes.shared(kv, ConsumerMemory).moving(
+            kv.whole_key(keys.base), self._loop.time()
+        )
 
     def __enter__(self) -> None:
         shared = self._shared

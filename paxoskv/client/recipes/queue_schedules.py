@@ -10,8 +10,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from paxoskv.client import internals_for_recipes, ops
-from paxoskv.client.arguments import to_bytes
-from paxoskv.client.calls.base import Text
+from paxoskv.client.arguments import Text, to_bytes
 from paxoskv.client.recipes import clock_periods, queue_records
 from paxoskv.client.recipes.clock_check import AHEAD_S_MAX, seconds_ahead
 from paxoskv.client.recipes.job_schedules import Cron, to_zone

@@ -18,10 +18,10 @@ from random import Random
 from typing import Any
 
 from paxoskv.client import internals_for_recipes
-from paxoskv.client.calls.base import to_ttl_ms
 from paxoskv.client.consumer_memory import Detour, Hints
 from paxoskv.client.events import Batch
 from paxoskv.client.lease import Lease
+from paxoskv.client.lease_arguments import to_ttl_ms
 from paxoskv.client.leased_key import LeasedKey
 from paxoskv.client.recipes.free_items import QueueKeys
 from paxoskv.client.recipes.queue_claims import TAKEN_AT_ONCE_MAX, ClaimWriter, Taken

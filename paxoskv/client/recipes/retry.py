@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any, TypeVar
 
 from paxoskv.client import internals_for_recipes
-from paxoskv.client.calls.base import Text
+from paxoskv.client.arguments import Text
 from paxoskv.client.lease import Lease
 from paxoskv.client.store import Store
 from paxoskv.client.transport.background_tasks import FOREVER_S

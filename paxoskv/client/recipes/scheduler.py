@@ -9,8 +9,8 @@ from datetime import tzinfo
 from typing import Self, TypeVar
 
 from paxoskv.client import internals_for_recipes, process_hooks
-from paxoskv.client.arguments import to_key, to_limit_s
-from paxoskv.client.calls.base import Text, to_ttl_ms
+from paxoskv.client.arguments import Text, to_key, to_limit_s
+from paxoskv.client.lease_arguments import to_ttl_ms
 from paxoskv.client.recipes.periodic_job import PeriodicJob
 from paxoskv.client.recipes.stoppable import STOP_S, is_cancelled
 from paxoskv.client.recipes.timetable import Timed, Timetable

@@ -137,7 +137,7 @@ async def test_idle_workers_with_a_timeout_write_about_as_much_as_those_without(
 async def test_a_worker_that_backs_off_takes_a_free_item_at_its_timeout_and_the_next_at_once(kv, monkeypatch, how):
     monkeypatch.setattr(consumer_memory._RANDOM, "random", lambda: 1.0)
     queue, clock = Queue(kv, "name"), asyncio.get_running_loop().time
-    internals_for_recipes.consumer_memory(kv).keep(queue._keys.items, Hints(backoff_s=1.0))
+    internals_for_recipes.shared(kv, ConsumerMemory).keep(queue._keys.items, Hints(backoff_s=1.0))
     for expected_s in (0.5, 0.1):
         began_s, taking = clock(), asyncio.create_task(take(queue, how, 0.5))
         await asyncio.sleep(0.1)
@@ -213,4 +213,4 @@ async def test_only_an_event_makes_a_consumer_forget_the_refusal_of_its_role(nod
     await queue.put("1")
     with nullcontext() if may_watch else pytest.raises(PermissionDenied):
         assert await getting == b"1"
-    assert internals_for_recipes.consumer_memory(kv).take(queue._keys.items).may_read_both == may_watch
+    assert internals_for_recipes.shared(kv, ConsumerMemory).take(queue._keys.items).may_read_both == may_watch
