@@ -53,7 +53,7 @@ import click
 import msgpack
 import uvloop
 
-from paxoskv.net import paxos_codec
+from paxoskv.net.peers import paxos_codec
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, NodeId, Slot, Vote
 from paxoskv.paxos.effects import Effects, SavePromise, SaveVote, Write
 from paxoskv.paxos.log import Log

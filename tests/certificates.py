@@ -14,7 +14,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 from paxoskv import tls_context
 from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client_config.certificate_issuing import Pair
-from paxoskv.net.tls import Files
+from paxoskv.net.tls.contexts import Files
 from tests.support import LOOPBACK
 
 SERVER, CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH

@@ -125,7 +125,7 @@ def after_grace(mark: str) -> dict[int, str]:
 @pytest.fixture
 def unwatched(monkeypatch: pytest.MonkeyPatch) -> None:
     """Holders do not watch their own keys, so that a test can count the watches of waiters."""
-    monkeypatch.setattr("paxoskv.client.transport.lease_notifications.DELAY_S", 1e6)
+    monkeypatch.setattr("paxoskv.client.renewal.notifications.DELAY_S", 1e6)
 
 
 @pytest.fixture

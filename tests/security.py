@@ -9,8 +9,8 @@ from ssl import SSLContext
 
 import pytest
 
-from paxoskv.net.tls import Files, LiveServer, server_side
-from paxoskv.net.tls_handshake_throttle import TlsServer
+from paxoskv.net.tls.contexts import Files, LiveServer, server_side
+from paxoskv.net.tls.handshake_throttle import TlsServer
 from tests.certificates import Certificates
 from tests.cluster.clusters import Cluster
 from tests.support import LOOPBACK, stop_listening

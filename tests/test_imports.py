@@ -95,9 +95,9 @@ def test_there_are_modules_to_look_at() -> None:
 @pytest.mark.parametrize(
     ("needed", "unneeded"),
     [
-        ("paxoskv.cli.data.keys", "paxoskv.client.recipes paxoskv.node paxoskv.paxos sqlite3"),
+        ("paxoskv.cli.data.keys", "paxoskv.recipes paxoskv.node paxoskv.paxos sqlite3"),
         ("paxoskv.cli.admin.node, paxoskv.node.process.main", "paxoskv.client paxoskv.web importlib.metadata"),
-        ("paxoskv.web.page", "paxoskv.client.recipes"),
+        ("paxoskv.web.page", "paxoskv.recipes"),
         ("paxoskv.web", "aiohttp prometheus_client paxoskv.client"),
     ],
 )
@@ -225,7 +225,7 @@ def test_the_checker_sees_a_read_of_the_store(source: str) -> None:
     assert uses_of_the_store(source)
 
 
-@pytest.mark.parametrize("package", ["node", "client", "cli"])
+@pytest.mark.parametrize("package", ["node", "client", "recipes", "diagnosis", "net", "cli"])
 def test_a_package_has_no_circle_of_imports(package: str) -> None:
     """import-linter does not see a circle between a package and its own modules."""
     graph = import_graph(package)

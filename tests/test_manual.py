@@ -13,12 +13,12 @@ import click
 import pytest
 
 import paxoskv
+from paxoskv import recipes
 from paxoskv.cli import app
 from paxoskv.cli.common import failures
-from paxoskv.cli.data.locked_subprocess import TIMED_OUT
 from paxoskv.cli.local.create_and_preflight import check_ports
 from paxoskv.cli.local.directory_layout import plan
-from paxoskv.client import recipes
+from paxoskv.cli.locks.locked_subprocess import TIMED_OUT
 from paxoskv.client_config.choices import HOST
 from paxoskv.node.runtime import exits
 from scripts.measure import __main__ as measure

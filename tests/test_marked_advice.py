@@ -20,7 +20,7 @@ from tests.source_texts import PACKAGE, VALUE, text_of, texts_in
 _VERB = f"(--user NAME )?({'|'.join(CLIENT_VERBS)})"
 _ADVISED = re.compile(rf"`paxoskv {_VERB}\b")
 _BUILT = re.compile(rf"paxoskv {_VERB}\b")
-MARKING = ("client/admin/", "cli/")
+MARKING = ("client/admin/", "diagnosis/", "cli/")
 """These packages mark their advice. That of the others reaches the command line as plain text."""
 
 MENTIONS = (

@@ -17,40 +17,40 @@ import pytest
 from aiohttp import http, web
 
 OF_MODULES = {
-    "asyncio.sslproto:SSLProtocol": "net/tls_read_size.py",
-    "uvloop.loop:SSLProtocol": "net/tls_read_size.py",
-    "asyncio.sslproto:_SSLProtocolTransport.set_read_buffer_limits": "net/tls_write_buffering.py",
-    "uvloop.loop:_SSLProtocolTransport.set_read_buffer_limits": "net/tls_write_buffering.py",
+    "asyncio.sslproto:SSLProtocol": "net/tls/read_size.py",
+    "uvloop.loop:SSLProtocol": "net/tls/read_size.py",
+    "asyncio.sslproto:_SSLProtocolTransport.set_read_buffer_limits": "net/tls/write_buffering.py",
+    "uvloop.loop:_SSLProtocolTransport.set_read_buffer_limits": "net/tls/write_buffering.py",
     "aiohttp.http:RawRequestMessage": "web/budgeted_connection.py",
     "aiohttp.http:HttpProcessingError": "web/budgeted_connection.py",
     "aiohttp.http:StreamWriter": "web/grpc_over_http1.py",
     "prometheus_client.utils:floatToGoString": "web/metrics.py",
-    "_ssl:_SSLContext": "client/tls.py",
+    "_ssl:_SSLContext": "client/transport/tls.py",
     "_queue:SimpleQueue": "client/admin/backup.py",
-    "asyncio:SelectorEventLoop._write_to_self": "client/process_hooks.py",
-    "asyncio:SelectorEventLoop._read_from_self": "client/process_hooks.py",
-    "asyncio:_get_running_loop": "client/process_hooks.py",
-    "asyncio:_set_running_loop": "client/process_hooks.py",
-    "threading:_register_atexit": "client/process_hooks.py",
-    "multiprocessing.util:Finalize": "client/process_hooks.py",
+    "asyncio:SelectorEventLoop._write_to_self": "client_process/hooks.py",
+    "asyncio:SelectorEventLoop._read_from_self": "client_process/hooks.py",
+    "asyncio:_get_running_loop": "client_process/hooks.py",
+    "asyncio:_set_running_loop": "client_process/hooks.py",
+    "threading:_register_atexit": "client_process/hooks.py",
+    "multiprocessing.util:Finalize": "client_process/hooks.py",
     "multiprocessing.process:_dangling.copy": "testing/redirection.py",
-    "logging:_lock": "client/safe_logging.py",
-    "logging:_handlerList": "client/safe_logging.py",
-    "logging:_at_fork_reinit_lock_weakset.data": "client/safe_logging.py",
+    "logging:_lock": "client_process/safe_logging.py",
+    "logging:_handlerList": "client_process/safe_logging.py",
+    "logging:_at_fork_reinit_lock_weakset.data": "client_process/safe_logging.py",
     "opentelemetry.context:_SUPPRESS_INSTRUMENTATION_KEY": "client/tracing/spans.py",
     "uvicorn._subprocess:subprocess_started": "embedded/master_pid_lookup.py",
 }
 if sys.version_info < (3, 12):
-    OF_MODULES["asyncio.coroutines:_is_coroutine"] = "client/caller_identity.py"
+    OF_MODULES["asyncio.coroutines:_is_coroutine"] = "client_process/caller_identity.py"
 
 OF_OBJECTS = {
     "handler._messages": "web/budgeted_connection.py",
     "handler.finish_response": "web/budgeted_connection.py",
     "socket._parser": "web/etcd_gateway_websocket.py",
     "writer.chunked": "web/etcd_json_gateway.py",
-    "loop._ssock": "client/process_hooks.py",
+    "loop._ssock": "client_process/hooks.py",
     "task._log_destroy_pending": "client/transport/background_tasks.py",
-    "future._condition": "client/native_threads.py",
+    "future._condition": "client_process/native_threads.py",
     "process._config": "testing/redirection.py",
 }
 
@@ -59,16 +59,16 @@ OF_PATCHED_PROGRAMS = {
 from gevent import monkey
 monkey.patch_all()
 import gevent.selectors, threading
-threading.RLock()._block.linkcount  # client/safe_logging.py
-gevent.get_hub().threadpool, gevent.get_hub()._threadpool  # client/native_threads.py
-gevent.selectors.GeventSelector()._active_watchers  # client/process_hooks.py
+threading.RLock()._block.linkcount  # client_process/safe_logging.py
+gevent.get_hub().threadpool, gevent.get_hub()._threadpool  # client_process/native_threads.py
+gevent.selectors.GeventSelector()._active_watchers  # client_process/hooks.py
 """,
     "eventlet": """
 import eventlet
 eventlet.monkey_patch()
 import threading
-threading.RLock()._block.balance  # client/safe_logging.py
-eventlet.hubs.get_hub(), eventlet.hubs._threadlocal.hub  # client/native_threads.py
+threading.RLock()._block.balance  # client_process/safe_logging.py
+eventlet.hubs.get_hub(), eventlet.hubs._threadlocal.hub  # client_process/native_threads.py
 """,
 }
 

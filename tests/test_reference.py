@@ -86,7 +86,11 @@ def test_every_name_that_the_manual_gives_can_be_imported() -> None:
         pkgutil.resolve_name(name)
     sources = [
         ROOT / "paxoskv/errors.py",
-        *(ROOT / "paxoskv/client").rglob("*.py"),
+        *(
+            path
+            for package in ("client", "client_process", "diagnosis", "recipes")
+            for path in (ROOT / "paxoskv" / package).rglob("*.py")
+        ),
         *(ROOT / "paxoskv/sync").glob("*.py"),
     ]
     classes = {name for path in sources for name in re.findall(r"^class (\w+)", read(str(path)), re.MULTILINE)}

@@ -202,5 +202,5 @@ def install(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("paxoskv.net.dialling._in_thread", lambda work: loop().run_in_executor(None, work))
     patch.setattr("paxoskv.client.client.boot_s", lambda: NOW.now_s + SUSPENDED.now_s)
     patch.setattr("paxoskv.client.client.Random", lambda: Random(next(seeds)))
-    patch.setattr("paxoskv.client.recipes.clock_periods.time", SimpleNamespace(time=lambda: EPOCH_S + NOW.now_s))
+    patch.setattr("paxoskv.recipes.base.clock_periods.time", SimpleNamespace(time=lambda: EPOCH_S + NOW.now_s))
     patch.setattr("paxoskv.sync.client.SHARED", SharedLoop())

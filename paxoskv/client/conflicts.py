@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 
 from paxoskv.client.arguments import to_limit_s
-from paxoskv.client.safe_logging import Log
 from paxoskv.client.transport.request import backoff_s
-from paxoskv.client.warn_once import place_of
+from paxoskv.client_process.safe_logging import Log
+from paxoskv.client_process.warn_once import place_of
 from paxoskv.internal.systems import boot_s
 
 log = Log(__name__)

@@ -8,13 +8,13 @@ from types import TracebackType
 from typing import Self
 
 from paxoskv.client.arguments import to_patience_s
-from paxoskv.client.caller_identity import BLOCKED
+from paxoskv.client.renewal.keepalive import KeptLease, LeaseOwner, LeaseStage
+from paxoskv.client.renewal.leases_in_use import GIVE_UP_S as GIVE_UP_S, Use
 from paxoskv.client.results import LeaseNumber
+from paxoskv.client.state import ClientState
 from paxoskv.client.tracing.decorators import Subject, traced
-from paxoskv.client.transport.lease_keepalive import KeptLease, LeaseOwner, LeaseStage
-from paxoskv.client.transport.leases_in_use import GIVE_UP_S as GIVE_UP_S, Use
 from paxoskv.client.transport.request_multiplexer import IS_CLOSED
-from paxoskv.client.transport.state import ClientState
+from paxoskv.client_process.caller_identity import BLOCKED
 from paxoskv.errors import LeaseLost, LeaseNotFound
 
 

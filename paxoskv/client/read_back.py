@@ -18,8 +18,8 @@ from typing import Any
 import msgspec
 
 from paxoskv.client.class_fields import MISSING, excluded_fields, field_names, field_value, is_unread
-from paxoskv.client.safe_logging import Log
-from paxoskv.client.warn_once import warn_once
+from paxoskv.client_process.safe_logging import Log
+from paxoskv.client_process.warn_once import warn_once
 from paxoskv.errors import BadRequest
 
 LOGGER = "paxoskv.client.read_back"  # The manual names it.

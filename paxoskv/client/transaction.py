@@ -21,7 +21,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.steps import Operation
 from paxoskv.client.tracing.decorators import without_spans
 from paxoskv.client.unchecked_reads import OPEN_WORK, OpenWork, note_read, reading_for, reads_for_itself
-from paxoskv.client.warn_once import place_of
+from paxoskv.client_process.warn_once import place_of
 from paxoskv.errors import Compacted, TooLarge
 from paxoskv.kv.limits import ITEMS_MAX
 from paxoskv.kv.operations import KEEP_LEASE

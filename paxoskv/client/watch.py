@@ -12,9 +12,9 @@ from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
 from paxoskv.client.arguments import Interval, to_patience_s
-from paxoskv.client.events import Batch, Event, WatchStream
+from paxoskv.client.state import ClientState, WatchKeepalive
 from paxoskv.client.transport.reply_validation import SyncAnswer
-from paxoskv.client.transport.state import ClientState, WatchKeepalive
+from paxoskv.client.transport.watch_events import Batch, Event, WatchStream
 from paxoskv.errors import Overloaded, Unavailable
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from paxoskv.net.addresses import names_in_certificate
-from paxoskv.net.certificate_names import names_another_node, node_name
+from paxoskv.net.tls.certificate_names import names_another_node, node_name
 
 Key = ec.EllipticCurvePrivateKey
 

@@ -1,7 +1,7 @@
 """Writes the key of a lock of redis-py, together with the marker by which locks of other classes recognize it.
 
 The key alone is the lock. A role may cover nothing else, and a name may be too long for a marker, so each write is
-repeated without the marker if it is refused for such a reason. See `paxoskv.kv.lock_classes`.
+repeated without the marker if it is refused for such a reason. See `paxoskv.kv.recipe_keys.lock_classes`.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from contextlib import suppress
 from typing import Any
 
 from paxoskv import ops
-from paxoskv.client import Entry, Store
-from paxoskv.client.recipes import rivals
+from paxoskv.aio import Entry, Store
 from paxoskv.errors import PermissionDenied, TooLarge
-from paxoskv.kv import lock_classes
+from paxoskv.kv.recipe_keys import lock_classes
+from paxoskv.recipes.base import rivals
 
 
 async def create(kv: Store, name: bytes, token: bytes, ttl_s: float | None) -> int | None:

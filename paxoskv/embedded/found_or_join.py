@@ -33,7 +33,7 @@ import secrets
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from enum import Enum
 
-from paxoskv.net.founding_messages import Answer, Question
+from paxoskv.net.peers.founding_messages import Answer, Question
 
 FOUNDER = 1
 

@@ -21,9 +21,9 @@ import msgspec
 
 from paxoskv.embedded.control import Options
 from paxoskv.embedded.found_or_join import Outcome
-from paxoskv.net.certificate_names import UNKNOWN_NODE
-from paxoskv.net.join_request_messages import TOKEN_PREFIX_CHARS
-from paxoskv.net.tls import BadCertificates
+from paxoskv.net.peers.join_request_messages import TOKEN_PREFIX_CHARS
+from paxoskv.net.tls.certificate_names import UNKNOWN_NODE
+from paxoskv.net.tls.contexts import BadCertificates
 from paxoskv.net.wire_error_strings import OTHER_TOKEN
 from paxoskv.node.config import NodeConfig, made, settings
 from paxoskv.node.members.waits import State, Unready, reminding

@@ -15,7 +15,7 @@ from paxoskv.kv.command_schema import KeepAlive
 from paxoskv.kv.commands import GRANT_WITH, KEEP_ALIVE, REVOKE, SHARED
 from paxoskv.kv.key_records import is_deadline
 from paxoskv.net import protocol
-from paxoskv.node.read_executor import REFERENCE_BYTES, WINDOW_BYTES
+from paxoskv.node.reads.executor import REFERENCE_BYTES, WINDOW_BYTES
 
 TTL_S_MIN = 2
 TTL_S_MAX = 9_000_000_000

@@ -1,7 +1,7 @@
 """The msgpack encoder for all commands, messages, answers and records.
 
 Its output is identical on every node. Digests depend on that, and a value that is proposed again must equal the value
-that was voted for. Input is decoded by `untrusted_input`, or by the typed decoder in `net.paxos_codec`.
+that was voted for. Input is decoded by `untrusted_input`, or by the typed decoder in `net.peers.paxos_codec`.
 """
 
 from __future__ import annotations

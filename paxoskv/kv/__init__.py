@@ -23,8 +23,5 @@ encoding), `validation` (which commands may enter the log), `state_machine` (app
 Clients use these modules too:
 
 - `key_records`, `replies`, `limits`, `quota_usage`, `members` and `permissions`.
-- Locks: `wait_queues` (their keys, and whose turn it is), `lock_classes` (which ones refuse each other) and
-  `lock_holders` (their description).
-- Jobs: `jobs`, `job_runs`, `job_reports` and `backup_job`.
-- Queues: `queue_keys` and `queue_reports`.
+- `recipe_keys`: the keys and records of locks, jobs and queues.
 """

@@ -13,7 +13,7 @@ from typing import Any
 
 from zlib_ng.zlib_ng import crc32
 
-from paxoskv.kv import command_schema, digest, wait_queues
+from paxoskv.kv import command_schema, digest
 from paxoskv.kv.apply import permission_checks
 from paxoskv.kv.apply.atomic_change import StoreChange
 from paxoskv.kv.apply.execution import cas, execute, plain_transaction
@@ -22,6 +22,7 @@ from paxoskv.kv.commands import EXTEND, KEEP_ALIVE, PUT, RESUME, SHARED
 from paxoskv.kv.limits import Caps
 from paxoskv.kv.operations import LARGE_STORE, PUT_WITH, STRICT_EXPIRY
 from paxoskv.kv.permissions import READ, WRITE, Permissions
+from paxoskv.kv.recipe_keys import wait_queues
 from paxoskv.kv.replies import (
     APPLIED,
     DENIED,

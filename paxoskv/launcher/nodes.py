@@ -9,7 +9,7 @@ from pathlib import Path
 from ssl import SSLContext
 from typing import Any, TypeVar
 
-from paxoskv.client import node_status
+from paxoskv.aio import node_status
 from paxoskv.errors import PaxoskvError
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.launcher.process import NodeProcess

@@ -16,7 +16,7 @@ from typing import Any
 from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.limits import COUNT_MAX, LEASES_DEFAULT, QUOTA_BYTES_MIN, RULES, SESSIONS_DEFAULT, KvLimits
 from paxoskv.net.frames import CLIENT_FRAME_BYTES_MAX, PEER_FRAME_BYTES_MAX
-from paxoskv.net.tls import Files
+from paxoskv.net.tls.contexts import Files
 from paxoskv.node.config_fields import ConfigFields
 from paxoskv.node.runtime.certificate_reload import TlsSettings
 from paxoskv.node.settings import VARIABLE_PREFIX, ConfigError, Setting, parse, parse_address, read_toml

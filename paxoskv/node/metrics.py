@@ -14,15 +14,15 @@ from itertools import product
 from typing import Any, NamedTuple
 
 from paxoskv.internal.histogram import Histogram
-from paxoskv.kv.jobs import State
-from paxoskv.kv.queue_reports import Trouble
+from paxoskv.kv.recipe_keys.jobs import State
+from paxoskv.kv.recipe_keys.queue_reports import Trouble
 from paxoskv.net import protocol
-from paxoskv.net.certificate_lifetimes import Lifetime
-from paxoskv.net.peer_link import PeerLink
-from paxoskv.node import job_lookup, queue_lookup
+from paxoskv.net.peers.link import PeerLink
+from paxoskv.net.tls.certificate_lifetimes import Lifetime
 from paxoskv.node.client_services import Service
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
+from paxoskv.node.reads import job_lookup, queue_lookup
 from paxoskv.node.runtime.certificate_reload import Credentials
 from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.status.activity_samples import ActivitySamples, Footprint, footprint

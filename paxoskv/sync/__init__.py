@@ -4,7 +4,7 @@
         kv.put("greeting", "hello")
         print(kv.get("greeting").value)
 
-It wraps the asyncio client (`paxoskv.client`), and has the same names, arguments, results and errors. All clients in a
+It wraps the asyncio client (`paxoskv.aio`), and has the same names, arguments, results and errors. All clients in a
 process share one event loop thread, which runs while any client is open. Any number of threads may share a client, and
 their requests are pipelined on one connection.
 

@@ -29,8 +29,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, Self
 
-from paxoskv.client.caller_identity import has_exited
-from paxoskv.client.native_threads import Outcome, new_wakeup, patched_eventlet, patched_gevent, wait_for
+from paxoskv.client_process.caller_identity import has_exited
+from paxoskv.client_process.native_threads import Outcome, new_wakeup, patched_eventlet, patched_gevent, wait_for
 from paxoskv.errors import PaxoskvError
 
 GRACE_S = 1.0

@@ -11,8 +11,8 @@ from contextvars import ContextVar
 from types import TracebackType
 from typing import Self
 
-from paxoskv.client.caller_identity import BLOCKED
-from paxoskv.client.native_threads import Outcome, wait_for
+from paxoskv.client_process.caller_identity import BLOCKED
+from paxoskv.client_process.native_threads import Outcome, wait_for
 from paxoskv.errors import PaxoskvError
 from paxoskv.sync.loop_thread import NOTICE_S, Link
 

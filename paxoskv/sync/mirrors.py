@@ -7,11 +7,11 @@ from collections.abc import Callable, ItemsView, Iterator, ValuesView
 from functools import partial
 from typing import Any, Generic, Self, TypeVar, overload
 
-from paxoskv import client as aio
+from paxoskv import aio
 from paxoskv.client.arguments import Text
 from paxoskv.client.codecs import Codec
-from paxoskv.client.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.errors import PaxoskvError, Unavailable
+from paxoskv.recipes.cache import EntriesByKey, EntryT, EventT
 from paxoskv.sync.facade import Attribute, Bound, Part, entering, items_of, leaving
 from paxoskv.sync.lazy_connect import OpensOnUse
 from paxoskv.sync.loop_thread import Acquisition, Link, LoopThread, left

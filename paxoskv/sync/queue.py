@@ -6,17 +6,17 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
-from paxoskv import client as aio
-from paxoskv.client import process_hooks
+from paxoskv import aio
 from paxoskv.client.arguments import Text
-from paxoskv.client.native_threads import start_real_thread, work_starter
 from paxoskv.client.ops import Compare
-from paxoskv.client.recipes.queue_items import Item
-from paxoskv.client.recipes.queue_run import ItemWork, check_item_work
-from paxoskv.client.recipes.queue_worker import Worker
-from paxoskv.client.recipes.stoppable import STOP_S
-from paxoskv.client.recipes.work import Ending
+from paxoskv.client_process import hooks
+from paxoskv.client_process.native_threads import start_real_thread, work_starter
 from paxoskv.errors import OutcomeUnknown
+from paxoskv.recipes.base.stoppable import STOP_S
+from paxoskv.recipes.base.work import Ending
+from paxoskv.recipes.queue.items import Item
+from paxoskv.recipes.queue.run import ItemWork, check_item_work
+from paxoskv.recipes.queue.worker import Worker
 from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating_pages, leaving, making
 from paxoskv.sync.job_threads import KEPT, Kept, deferred, on_main_thread_end, stop_at_exit
@@ -92,13 +92,13 @@ class Queue(Part[aio.Queue]):
         def call(item: Item) -> Awaitable[Ending]:
             return call_in_thread(queue._kv, queue._what, partial(attempt, item), start)
 
-        process_hooks.before_pools_close(on_main_thread_end)  # This imports modules, which the loop must not do.
+        hooks.before_pools_close(on_main_thread_end)  # This imports modules, which the loop must not do.
         kept = Kept(loop, stop_timeout_s, self._client_link(), real_thread)
         started: list[Worker] = []  # An interrupt can come between the start and its answer.
         try:
             with suppress(KeyboardInterrupt):
                 loop.call(self._start(ItemWork(call, limit, time_limit_s, stop_timeout_s), kept, started))
-                with process_hooks.on_sigterm(partial(loop._loop.call_soon_threadsafe, started[0].begin_stop)):
+                with hooks.on_sigterm(partial(loop._loop.call_soon_threadsafe, started[0].begin_stop)):
                     loop.call(started[0].stopping.wait())
         finally:
             for worker in started:

@@ -10,10 +10,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 
-from paxoskv.client import Store, process_hooks
-from paxoskv.client.native_threads import Start, in_thread, start_real_thread, start_thread
-from paxoskv.client.recipes.work import Ending, Work, failure_of
-from paxoskv.client.safe_logging import Log
+from paxoskv.aio import Store
+from paxoskv.client_process import hooks
+from paxoskv.client_process.native_threads import Start, in_thread, start_real_thread, start_thread
+from paxoskv.client_process.safe_logging import Log
+from paxoskv.recipes.base.work import Ending, Work, failure_of
 from paxoskv.sync.job_threads import ending_of, wait_for_ending
 
 log = Log(__name__)
@@ -34,7 +35,7 @@ async def call_in_thread(kv: Store, what: str, work: Work, start: Start) -> Endi
 
 def _run(work: Work, start: Start) -> Ending:
     """Call work. If a signal handler ends its greenlet, end the process too, as that would in a view."""
-    with process_hooks.kept_from_children():
+    with hooks.kept_from_children():
         error, is_from_signal, *_ = ending = ending_of(work)
     if not (is_from_signal and isinstance(error, KeyboardInterrupt | SystemExit)):
         return ending

@@ -13,10 +13,10 @@ from weakref import WeakKeyDictionary
 from paxoskv import sync
 from paxoskv.client.arguments import Endpoint, parse_endpoints
 from paxoskv.client.client import OPENED, REDIRECTIONS, Client
-from paxoskv.client.recipes.rate_limiter import _WINDOWS
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client_config.access_fallbacks import ENDPOINTS_VARIABLE
 from paxoskv.launcher.ports import LOOPBACK
+from paxoskv.recipes.rate_limiter import _WINDOWS
 from paxoskv.sync.client import _OPEN
 from paxoskv.testing.faces import RUNNING, AsyncCluster, AsyncNode, Cluster, Node, node
 from paxoskv.testing.real_sleep import keep_real_sleep

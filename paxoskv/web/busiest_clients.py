@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from paxoskv.client.admin.clients import usages
+from paxoskv.diagnosis.clients import usages
 from paxoskv.net.client_reports import ClientReport
 from paxoskv.node.api import NodeApi
 from paxoskv.node.request_types import Caller, result_of

@@ -7,12 +7,12 @@ from collections.abc import Mapping
 from ssl import SSLContext
 from typing import Any
 
-from paxoskv.client.admin import diagnosis
-from paxoskv.client.admin.cluster_status import ASK_TIMEOUT_S_MAX, Survey, answered, as_member, ask_one, silent
 from paxoskv.client.transport.probe import Destination
-from paxoskv.kv.job_reports import BAD_STATES
-from paxoskv.kv.jobs import State
-from paxoskv.kv.queue_reports import Trouble
+from paxoskv.diagnosis import problems
+from paxoskv.diagnosis.survey import ASK_TIMEOUT_S_MAX, Survey, answered, as_member, ask_one, silent
+from paxoskv.kv.recipe_keys.job_reports import BAD_STATES
+from paxoskv.kv.recipe_keys.jobs import State
+from paxoskv.kv.recipe_keys.queue_reports import Trouble
 from paxoskv.node.api import NodeApi
 from paxoskv.web.logins import Logins
 
@@ -87,10 +87,10 @@ def overview(
     failure_tolerance: the number of arbitrary voters that can fail now without stopping the cluster, or None if it is
     unknown. failure_tolerance_max: the same if all voters were healthy and connected.
     """
-    found, of_jobs, of_queues = diagnosis.problems(survey), _job_problems(jobs or {}), _queue_problems(queues or {})
+    found, of_jobs, of_queues = problems.problems(survey), _job_problems(jobs or {}), _queue_problems(queues or {})
     return {
         "node": node,
-        "verdict": diagnosis.verdict(survey, found, bool(of_jobs), bool(of_queues)),
+        "verdict": problems.verdict(survey, found, bool(of_jobs), bool(of_queues)),
         "summary": _summary(survey),
         "failure_tolerance": survey.failure_tolerance,
         "failure_tolerance_max": survey.failure_tolerance_max,
@@ -102,30 +102,30 @@ def overview(
     }
 
 
-def _job_problems(jobs: Mapping[State, int]) -> list[diagnosis.Problem]:
+def _job_problems(jobs: Mapping[State, int]) -> list[problems.Problem]:
     """Return a problem for each bad state of jobs. It names no job, because the overview needs no login."""
     found = []
     for state, count in jobs.items():
         if count and state in BAD_STATES:
             one, several = ("has", "have") if state == "failed" else ("is", "are")
             what = f"1 job {one} {state}" if count == 1 else f"{count:,} jobs {several} {state}"
-            found.append(diagnosis.Problem(diagnosis.WARNING, what, ""))
+            found.append(problems.Problem(problems.WARNING, what, ""))
     return found
 
 
-def _queue_problems(queues: Mapping[Trouble, int]) -> list[diagnosis.Problem]:
+def _queue_problems(queues: Mapping[Trouble, int]) -> list[problems.Problem]:
     """Return a problem for each kind of trouble of queues, again without names."""
     found = []
     for trouble, count in queues.items():
         if count:
             subject = "1 queue has" if count == 1 else f"{count:,} queues have"
-            found.append(diagnosis.Problem(diagnosis.WARNING, f"{subject} {trouble} items", ""))
+            found.append(problems.Problem(problems.WARNING, f"{subject} {trouble} items", ""))
     return found
 
 
 def _summary(survey: Survey) -> str:
     """Describe the leader, its time in office, the members and the size of the store."""
-    there = [row for row in survey.rows if diagnosis.answers(row)]
+    there = [row for row in survey.rows if problems.answers(row)]
     newest = max(there, key=lambda row: row["applied_slot"])
     leader = survey.leader or survey.stuck_leader
     known_s = [row["leader_for_s"] for row in there if row["leader"] == leader]  # a restarted node reports less
@@ -133,11 +133,11 @@ def _summary(survey: Survey) -> str:
     members = f"{len(there)} of {len(survey.rows)} members answer"
     keys = newest["keys"]
     size = f"{keys:,} {'key' if keys == 1 else 'keys'}, revision {newest['revision']:,}"
-    pair = (diagnosis.pair_of_voters(survey) or "").replace("a", "A", 1)
-    return ". ".join(filter(None, (leads, members, diagnosis.quota_use(survey), size, pair))) + "."
+    pair = (problems.pair_of_voters(survey) or "").replace("a", "A", 1)
+    return ". ".join(filter(None, (leads, members, problems.quota_use(survey), size, pair))) + "."
 
 
-def _member(row: Mapping[str, Any], survey: Survey, found: list[diagnosis.Problem]) -> dict[str, Any]:
+def _member(row: Mapping[str, Any], survey: Survey, found: list[problems.Problem]) -> dict[str, Any]:
     state = _ROLES.get(row["role"], "does not answer")
     if row["role"] == "leader" and row["node"] not in (survey.leader, survey.stuck_leader):
         state = "wrongly believes that it leads"

@@ -13,8 +13,8 @@ from base64 import b64decode, urlsafe_b64encode
 from binascii import Error as BadBase64
 from typing import Any
 
-from paxoskv.kv import wait_queues
 from paxoskv.kv.key_records import CREATED, LEASE, MODIFIED, VALUE, VERSION, Record, is_deadline
+from paxoskv.kv.recipe_keys import wait_queues
 from paxoskv.web.local_reads import State
 
 PREVIEW_BYTES = 160

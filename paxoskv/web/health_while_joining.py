@@ -14,8 +14,8 @@ from aiohttp import web
 
 from paxoskv.internal import memory_budget
 from paxoskv.internal.upload_budget import Uploads
-from paxoskv.net.tls import BadCertificates, Files, LiveServer, server_side
-from paxoskv.net.tls_handshake_throttle import TlsServer
+from paxoskv.net.tls.contexts import BadCertificates, Files, LiveServer, server_side
+from paxoskv.net.tls.handshake_throttle import TlsServer
 from paxoskv.node.config import NO_HTTP, is_loopback
 from paxoskv.node.runtime.ports import bind
 from paxoskv.node.settings import parse_address

@@ -6,7 +6,7 @@ from typing import Any
 
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.key_records import LEASE, MODIFIED, VALUE, Record
-from paxoskv.node.ls_and_history import KeyChange
+from paxoskv.node.reads.ls_and_history import KeyChange
 from paxoskv.web.entry_encoding import PREVIEW_BYTES, VALUE_BYTES_SHOWN, entry, version
 from paxoskv.web.key_edits import may_change
 from paxoskv.web.local_reads import State, Work

@@ -9,8 +9,6 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 
-from paxoskv.kv.job_reports import LINE, NEED_IDLE, Action
-from paxoskv.kv.job_runs import FOLDER
 from paxoskv.kv.operations import (
     EQUAL,
     EXPIRES,
@@ -28,10 +26,12 @@ from paxoskv.kv.operations import (
     txn,
 )
 from paxoskv.kv.permissions import READ, WRITE
+from paxoskv.kv.recipe_keys.job_reports import LINE, NEED_IDLE, Action
+from paxoskv.kv.recipe_keys.job_runs import FOLDER
 from paxoskv.kv.replies import APPLIED, DENIED, TOO_MANY_KEYS
 from paxoskv.net import protocol
-from paxoskv.node import job_lookup
 from paxoskv.node.api import NodeApi, WriteResult
+from paxoskv.node.reads import job_lookup
 from paxoskv.node.request_types import Caller, Refusal, ShortCall, result_of
 
 TIMEOUT_S = 7.5

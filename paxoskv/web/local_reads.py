@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 from paxoskv.internal.time_budget import Steps
 from paxoskv.node.api import NodeApi
-from paxoskv.node.ls_and_history import Listing, Readable
-from paxoskv.node.read_view import View
+from paxoskv.node.reads.ls_and_history import Listing, Readable
+from paxoskv.node.reads.view import View
 from paxoskv.node.request_types import Caller
 from paxoskv.web.cluster_overview import NodeView
 

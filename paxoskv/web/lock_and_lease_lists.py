@@ -9,12 +9,12 @@ from msgspec.structs import asdict
 from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.command_schema import Origin
-from paxoskv.kv.job_runs import LAST, JobRun
-from paxoskv.kv.lock_holders import VALUE_BYTES, HolderOrWaiter
 from paxoskv.kv.permissions import Permissions
+from paxoskv.kv.recipe_keys.job_runs import LAST, JobRun
+from paxoskv.kv.recipe_keys.lock_holders import VALUE_BYTES, HolderOrWaiter
 from paxoskv.kv.state.leases import LeaseView
-from paxoskv.node import job_lookup as stored_jobs, queue_lookup
-from paxoskv.node.lock_holder_lookup import HolderLookup
+from paxoskv.node.reads import job_lookup as stored_jobs, queue_lookup
+from paxoskv.node.reads.lock_holder_lookup import HolderLookup
 from paxoskv.web.entry_encoding import identity, name, readable, to_id, unrounded
 from paxoskv.web.key_edits import may_change
 from paxoskv.web.local_reads import State, Work

@@ -10,7 +10,7 @@ from typing import Any
 from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node.ls_and_history import Sized
+from paxoskv.node.reads.ls_and_history import Sized
 from paxoskv.web import history, lock_and_lease_lists
 from paxoskv.web.entry_encoding import PREVIEW_BYTES, entry, from_id, identity, name, to_id
 from paxoskv.web.local_reads import ReadRequest, State, Work

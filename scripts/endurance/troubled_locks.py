@@ -7,7 +7,7 @@ from itertools import cycle
 from typing import Any
 
 from paxoskv import sync
-from paxoskv.client.recipes.election_retry import AT_ONCE_S
+from paxoskv.recipes.election_retry import AT_ONCE_S
 from paxoskv.sync.recipes import Holding
 from scripts.endurance.events import Held, Needed, Owed, Served, Worked
 from scripts.endurance.mishaps import MAX_HOLD_S, increase

@@ -17,9 +17,9 @@ import click
 
 import paxoskv
 from paxoskv.client.admin.users import govern
-from paxoskv.client.recipes.job_decisions import VANISHED
 from paxoskv.kv.permissions import ADMIN, ALLOW, ENFORCE, GIVE, READ, SET_USER, TAKE, WRITE, Action
 from paxoskv.net.passwords import make_verifier
+from paxoskv.recipes.jobs.decisions import VANISHED
 from scripts.cluster import NODES, PATIENCE_S, Cluster, wait_for
 from scripts.endurance.bad_work import HOLDERS, RanAgain, finished_items
 from scripts.endurance.events import Began

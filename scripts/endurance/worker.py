@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from queue import SimpleQueue
 
 from paxoskv import LeaseLost, NotHeld, OutcomeUnknown, Overloaded, Unavailable, sync
-from paxoskv.client.transport.lease_keepalive import LOSS_LOGGER
+from paxoskv.client.renewal.keepalive import LOSS_LOGGER
 from scripts.endurance.events import MESSAGE, Done, Event, Raised, Rested
 
 WORKERS = 4

@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from paxoskv import BrokenBarrier, LeaseLost, ops, sync
-from paxoskv.client.recipes.election_retry import AT_ONCE_S
+from paxoskv.recipes.election_retry import AT_ONCE_S
 from paxoskv.sync.recipes import Holding
 from scripts.endurance.events import Counted, Done, Due, Held, Met, Owed, Served
 from scripts.endurance.worker import RETRY_S, WORKERS, BadWork, StillListed, Worker

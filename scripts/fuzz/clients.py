@@ -8,10 +8,10 @@ from random import Random
 from typing import Any
 
 from paxoskv.client.arguments import Endpoint, Interval
-from paxoskv.client.events import WatchStream
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.connection import Connection
 from paxoskv.client.transport.request_multiplexer import Channel
+from paxoskv.client.transport.watch_events import WatchStream
 from paxoskv.errors import PaxoskvError
 from paxoskv.kv.command_schema import KINDS
 from paxoskv.net import protocol

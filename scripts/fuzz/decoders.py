@@ -12,9 +12,8 @@ from random import Random
 from typing import Any
 
 from paxoskv.cli.data.txn import json_parser, text_parser as script
-from paxoskv.client import events
 from paxoskv.client.arguments import parse_endpoints
-from paxoskv.client.transport import reply_validation
+from paxoskv.client.transport import reply_validation, watch_events
 from paxoskv.errors import BadRequest
 from paxoskv.kv import commands
 from paxoskv.kv.command_schema import KINDS
@@ -22,9 +21,10 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.log_entry_formatting import value_in_words
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit
-from paxoskv.net import paxos_codec, protocol
+from paxoskv.net import protocol
 from paxoskv.net.frames import HEADER_BYTES, HELLO_FRAME_BYTES_MAX, FrameError, FrameReader, frame
-from paxoskv.net.peer_handshake import Refused, decode_hello
+from paxoskv.net.peers import paxos_codec
+from paxoskv.net.peers.handshake import Refused, decode_hello
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.config import ConfigError, load
 from paxoskv.node.settings import parse_address, parse_members
@@ -105,7 +105,7 @@ _PARSERS: tuple[Callable[[tuple[Any, ...]], object], ...] = (
     reply_validation.sync_answer,
     reply_validation.lease_answer,
     reply_validation.leases_answer,
-    lambda answer: (events.addressees(answer), events.decode(answer, 1)),
+    lambda answer: (watch_events.addressees(answer), watch_events.decode(answer, 1)),
     reply_validation.status_answer,
     reply_validation.refusal,
 )

@@ -7,10 +7,11 @@ from random import Random
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations
 from paxoskv.kv.validation import FEATURES
-from paxoskv.net import paxos_codec, peer_handshake, protocol
+from paxoskv.net import protocol
 from paxoskv.net.client_identity import Program
-from paxoskv.net.flow_control import MARK, MARKED, PIECE
-from paxoskv.net.peer_handshake import Incarnation
+from paxoskv.net.peers import handshake, paxos_codec
+from paxoskv.net.peers.flow_control import MARK, MARKED, PIECE
+from paxoskv.net.peers.handshake import Incarnation
 from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, Mirrored, StateDigests, TimedMarked
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
@@ -225,11 +226,11 @@ def answers(rng: Random, number: int = 1) -> list[Tree]:
 def hellos(to_node: int = NODE, seq: int = SEQ, cluster: str = CLUSTER) -> list[Tree]:
     """Return the hello of node 2, which is at transaction `seq`, and a refusal, as arrays."""
     incarnation = INCARNATIONS[PEER].incarnation
-    founding = peer_handshake.InitialState(1, "0" * 16, is_first=False)
-    hello = peer_handshake.Hello(
+    founding = handshake.InitialState(1, "0" * 16, is_first=False)
+    hello = handshake.Hello(
         cluster, PEER, incarnation, "127.0.0.1:7302", to_node, INCARNATIONS, seq, FEATURES, founding=founding
     )
-    return [protocol.decode(hello.encode()), protocol.decode(peer_handshake.encode_refusal("who are you", hello.life))]
+    return [protocol.decode(hello.encode()), protocol.decode(handshake.encode_refusal("who are you", hello.life))]
 
 
 HELLO: Tree = (protocol.MAGIC, protocol.PROTOCOL, (protocol.BUNDLES,), Program("fuzz", 1).encode())

@@ -9,7 +9,7 @@ from types import ModuleType
 import paxoskv
 import paxoskv.compat.redis
 import paxoskv.testing
-from paxoskv.client import recipes
+from paxoskv import recipes
 
 _CLIENT = ("connect", "serve", "tls_context", "node_status", "Client", "EmbeddedClient", "Store")
 """The names that a reader needs first."""

@@ -15,7 +15,7 @@ from scripts.mutants.mutant import DoesNotApply, Mutant
 from scripts.mutants.workplace import HANGS_S, TIMEOUT, BrokenRun, Finding, Seeds, Workplace
 
 SUITES = ("tests/paxos", "tests/paper", "tests/kv", "tests/net", "tests/scripts/fuzz", "tests/storage", "tests/node")
-LAST_SUITES = ("tests/client",)
+LAST_SUITES = ("tests/client", "tests/client_process", "tests/diagnosis", "tests/recipes")
 """What a mutant meets that survived the tests it names, the quick ones first."""
 
 KILLED, SURVIVED, INVALID = "killed", "survived", "invalid"

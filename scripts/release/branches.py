@@ -21,7 +21,7 @@ def main(report: TextIO) -> None:
     taken: Counter[str] = Counter()
     branches: Counter[str] = Counter()
     for path, file in json.load(report)["files"].items():
-        for package in ("all", path.replace("client/", "").split("/")[1]):
+        for package in ("all", path.split("/")[1]):
             taken[package] += file["summary"]["covered_branches"]
             branches[package] += file["summary"]["num_branches"]
     for package, count in branches.items():

@@ -16,10 +16,10 @@ from paxoskv.backup.reader import open_backup
 from paxoskv.backup.rotation import name_at, rotate
 from paxoskv.backup.writer import BackupWriter
 from paxoskv.internal import draft_names
-from paxoskv.kv import backup_job
-from paxoskv.kv.job_reports import BAD_STATES, StoredJob
-from paxoskv.kv.jobs import parse_record
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.recipe_keys import backup_job
+from paxoskv.kv.recipe_keys.job_reports import BAD_STATES, StoredJob
+from paxoskv.kv.recipe_keys.jobs import parse_record
 from paxoskv.kv.state_machine import Machine
 from tests.backup.making import sent, write
 

@@ -49,7 +49,7 @@ def feed(monkeypatch: pytest.MonkeyPatch, data: bytes, *, is_terminal: bool = Fa
 @pytest.fixture(autouse=True)
 def patient_surveys(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only --timeout limits the wait for a status. A busy machine stands still for longer than the usual limit."""
-    monkeypatch.setattr("paxoskv.client.admin.cluster_status.ASK_TIMEOUT_S_MAX", PATIENCE_S)
+    monkeypatch.setattr("paxoskv.diagnosis.survey.ASK_TIMEOUT_S_MAX", PATIENCE_S)
 
 
 @pytest.fixture

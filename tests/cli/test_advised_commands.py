@@ -20,10 +20,10 @@ from paxoskv.cli.local.create_and_preflight import prepare
 from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.security import certs
 from paxoskv.cli.verification import simulate, verify
-from paxoskv.client.admin import cluster_status, diagnosis, suggested_commands
-from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config import choices
 from paxoskv.client_config.access import Access
+from paxoskv.diagnosis import problems, suggested_commands, survey
+from paxoskv.diagnosis.survey import Survey
 from paxoskv.internal.advice import advice
 from paxoskv.net import passwords
 from paxoskv.node.runtime import ports as node_ports
@@ -103,7 +103,7 @@ def test_the_diagnostic_commands_that_doctor_advises_keep_its_directory(
 ) -> None:
     remedy = advice("`paxoskv doctor`, `paxoskv top`, `paxoskv sysdump FILE`, `paxoskv doctor --endpoints HOST:PORT`")
     monkeypatch.setattr(
-        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)]
+        problems, "problems_with_advice", lambda _: [problems.Problem(problems.WARNING, "trouble", remedy)]
     )
     assert [words[-1] for words in advised(call("doctor", "--dir", name))] == [name, name, name, "HOST:PORT"]
 
@@ -113,7 +113,7 @@ def test_doctor_names_the_default_directory_because_it_would_ask_the_endpoints_o
 ) -> None:
     born(Path(".paxoskv"), {}, base_port=ports.base(2))
     monkeypatch.setattr(
-        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "", advice("`paxoskv top`"))]
+        problems, "problems_with_advice", lambda _: [problems.Problem(problems.WARNING, "", advice("`paxoskv top`"))]
     )
     assert advised(call("doctor", "--dir", ".paxoskv").out.decode()) == [["top", "--dir", ".paxoskv"]]
 
@@ -125,9 +125,9 @@ def test_advice_for_a_local_cluster_changes_no_other_cluster(
     layout = born(Path(name), {}, base_port=ports.base(2), tls=True)
     remedy = advice("`paxoskv delete --prefix FOLDER/`, or see `paxoskv docs repairs`")
     monkeypatch.setattr(
-        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)]
+        problems, "problems_with_advice", lambda _: [problems.Problem(problems.WARNING, "trouble", remedy)]
     )
-    monkeypatch.setattr(diagnosis, "rollback", lambda _: advice("run `paxoskv upgrade finish`"))
+    monkeypatch.setattr(problems, "rollback", lambda _: advice("run `paxoskv upgrade finish`"))
     outcome = call(*typed.split(), "--dir", name)
     text = outcome.out.decode()
     if "json" in typed:
@@ -163,7 +163,7 @@ async def test_advice_for_a_cluster_without_a_leader(name: str, monkeypatch: pyt
         return Survey(())
 
     layout = await asyncio.to_thread(born, Path(name), {})
-    monkeypatch.setattr(cluster_status, "ask", nobody_answers)
+    monkeypatch.setattr(survey, "ask", nobody_answers)
     monkeypatch.setattr(processes, "_ELECTION_S", 0.0)
     for wait in (lambda: processes.wait_for_leader(layout, [], 0.0), lambda: processes.find_leader(layout)):
         with pytest.raises(Failure) as raised:

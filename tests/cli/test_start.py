@@ -12,11 +12,13 @@ from tests.cli.conftest import PIPE, Shell, ending
 UNNEEDED = {
     *("paxoskv.node", "paxoskv.paxos", "paxoskv.storage", "paxoskv.web", "paxoskv.kv.state_machine", "paxoskv.backup"),
     *(
-        "paxoskv.client.recipes",
+        "paxoskv.recipes",
         "paxoskv.sync",
         "paxoskv.launcher",
         "paxoskv.verification",
         "paxoskv.cli.data.wait_for_key",
+        "paxoskv.cli.locks",
+        "paxoskv.diagnosis",
     ),
     *("uvloop", "sortedcontainers", "sqlite3", "cryptography", "click.shell_completion"),
     *("pathlib", "hashlib", "difflib", "tempfile", "tomllib", "importlib.metadata"),

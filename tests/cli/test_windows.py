@@ -123,7 +123,7 @@ LATE_REFUSALS = """
 del sys.modules["paxoskv.node"], sys.modules["paxoskv.storage.journal"]  # The fake node needs them.
 import asyncio
 import paxoskv
-from paxoskv.client.admin.cluster_status import ask
+from paxoskv.diagnosis.survey import ask
 from tests.client.fake import fake_cluster
 from tests.virtual_time import VirtualLoop, on_virtual_time
 

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from paxoskv import client, sync
+from paxoskv import aio, sync
 from tests import virtual_time
 from tests.client.fake import FakeNode, fake_cluster
 from tests.client.threaded import Threaded
@@ -34,10 +34,10 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture
 def each_client(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The name of the client that `paxoskv.client.connect` makes in this test."""
+    """The name of the client that `paxoskv.aio.connect` makes in this test."""
     if request.param == "sync":
-        monkeypatch.setattr("paxoskv.client.connect", Threaded)
-        monkeypatch.setattr("paxoskv.client.node_status", partial(asyncio.to_thread, sync.node_status))
+        monkeypatch.setattr("paxoskv.aio.connect", Threaded)
+        monkeypatch.setattr("paxoskv.aio.node_status", partial(asyncio.to_thread, sync.node_status))
     return request.param
 
 
@@ -49,9 +49,9 @@ async def node() -> AsyncIterator[FakeNode]:
 
 
 @pytest.fixture
-async def kv(node: FakeNode) -> AsyncIterator[client.Client]:
+async def kv(node: FakeNode) -> AsyncIterator[aio.Client]:
     """A client."""
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         yield kv
 
 

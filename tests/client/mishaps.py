@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxoskv import client
+from paxoskv import aio
 from paxoskv.client.transport import endpoint_selection
 from paxoskv.errors import OutcomeUnknown
 from tests.client.fake import FakeNode, FakeStore, hold
@@ -42,7 +42,7 @@ def found_again(node: FakeNode) -> None:
     node.store.on_applied.append(node.feed)
 
 
-async def put_and_see(kv: client.Client, watch: client.Watch, count: int) -> None:
+async def put_and_see(kv: aio.Client, watch: aio.Watch, count: int) -> None:
     for _ in range(count):
         written = await kv.put("k", "v")
         assert (await watch.next(PATIENCE_S)).revision == written.revision

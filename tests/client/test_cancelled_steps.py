@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, aclosing, suppress
 
 import pytest
 
-from paxoskv import client
+from paxoskv import aio
 from paxoskv.errors import Unavailable
 from tests.client.fake import hold, serve
 from tests.support import eventually
@@ -22,7 +22,7 @@ async def entered(kv, stack):
 
 
 async def cached(kv, stack):
-    return (await stack.enter_async_context(client.Cache(kv, KEY))).changes()
+    return (await stack.enter_async_context(aio.Cache(kv, KEY))).changes()
 
 
 WATCHES = {
@@ -33,7 +33,7 @@ OBSERVERS = {
     "observe": (lambda kv: kv.observe(KEY), lambda entry: entry and entry.value),
     "observe_range": (lambda kv: kv.observe_range(KEY), lambda entries: entries[KEY].value if entries else None),
     "typed": (lambda kv: kv.typed(int).observe(KEY), lambda number: None if number is None else b"%d" % number),
-    "election": (lambda kv: client.Election(kv, "e").observe(), lambda entry: entry and entry.value),
+    "election": (lambda kv: aio.Election(kv, "e").observe(), lambda entry: entry and entry.value),
 }
 ALL = WATCHES | OBSERVERS
 VALUES = [b"%d" % number for number in range(5)]
@@ -103,7 +103,7 @@ async def test_the_changes_of_settings_go_on(kv):
     class Limits:
         users: int = 1
 
-    async with client.Settings(kv, "limits/", Limits) as settings:
+    async with aio.Settings(kv, "limits/", Limits) as settings:
         changes = settings.changes()
         await time_out(changes)
         await kv.put("limits/users", "2")

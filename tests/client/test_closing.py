@@ -8,7 +8,7 @@ import gc
 
 import pytest
 
-from paxoskv import client
+from paxoskv import aio
 from paxoskv.errors import Unavailable, WrongLoop
 from tests.client.fake import FakeNode, hold
 from tests.support import eventually
@@ -20,7 +20,7 @@ PATIENCE_S = 30.0
 
 async def test_a_client_is_opened_and_closed_without_a_block(node: FakeNode, each_client: str) -> None:
     """As applications do whose life does not fit into one: both ways do the same."""
-    kv = client.connect(node.endpoint)
+    kv = aio.connect(node.endpoint)
     await kv.close()
     assert node.accepted == 0, "there was nothing to close"
     await kv.open()
@@ -36,20 +36,20 @@ async def test_a_client_is_opened_and_closed_without_a_block(node: FakeNode, eac
 
 
 async def test_a_client_that_cannot_be_opened_leaves_nothing(each_client: str) -> None:
-    kv = client.connect("127.0.0.1:1", timeout_s=0.05)
+    kv = aio.connect("127.0.0.1:1", timeout_s=0.05)
     with pytest.raises(Unavailable):
         await kv.open()
     await kv.close()
 
 
 async def test_open_returns_the_client_and_aclosing_closes_it(node: FakeNode) -> None:
-    async with contextlib.aclosing(await client.connect(node.endpoint).open()) as kv:
+    async with contextlib.aclosing(await aio.connect(node.endpoint).open()) as kv:
         await kv.put("k", "v")
     assert len(node.received("close")) == 1
 
 
 async def test_closing_in_another_loop_is_refused_and_closes_nothing(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
 
         def close_elsewhere() -> None:
             with pytest.raises(WrongLoop):
@@ -60,7 +60,7 @@ async def test_closing_in_another_loop_is_refused_and_closes_nothing(node: FakeN
 
 
 async def test_a_close_that_is_cancelled_still_ends_the_client(node: FakeNode) -> None:
-    kv = await client.connect(node.endpoint, timeout_s=PATIENCE_S).open()
+    kv = await aio.connect(node.endpoint, timeout_s=PATIENCE_S).open()
     await kv.put("k", "v")
     node.plan["close"].append(hold)
     closing = asyncio.ensure_future(kv.close())
@@ -74,7 +74,7 @@ async def test_a_close_that_is_cancelled_still_ends_the_client(node: FakeNode) -
 
 @pytest.mark.parametrize("has_session", [False, True])
 async def test_several_tasks_may_close_a_client_at_once(node, has_session):
-    kv = await client.connect(node.endpoint).open()
+    kv = await aio.connect(node.endpoint).open()
     put = asyncio.create_task(kv.put("k", "v"))
     await (put if has_session else asyncio.sleep(0))
     await asyncio.gather(kv.close(), kv.close(), kv.close())
@@ -84,7 +84,7 @@ async def test_several_tasks_may_close_a_client_at_once(node, has_session):
 
 
 async def test_a_close_that_ends_late_leaves_a_reopened_client_open(node):
-    kv = await client.connect(node.endpoint, wait=False).open()
+    kv = await aio.connect(node.endpoint, wait=False).open()
 
     async def reopen():
         await kv.close()
@@ -96,7 +96,7 @@ async def test_a_close_that_ends_late_leaves_a_reopened_client_open(node):
 
 
 async def test_a_dropped_client_ends_with_the_last_of_its_views(node: FakeNode) -> None:
-    view = (await client.connect(node.endpoint).open()).scoped("app/")
+    view = (await aio.connect(node.endpoint).open()).scoped("app/")
     gc.collect()
     await view.put("k", "v")
     assert node.connections
@@ -111,6 +111,6 @@ async def test_nothing_is_left_of_attempts_to_connect_that_were_given_up(trio: l
         node.greeting = b""
     before = asyncio.all_tasks()
     with pytest.raises(Unavailable):
-        await client.connect([node.endpoint for node in trio], timeout_s=0.3).open()
+        await aio.connect([node.endpoint for node in trio], timeout_s=0.3).open()
     ours = [task for task in asyncio.all_tasks() - before if "paxoskv/client" in task.get_coro().cr_code.co_filename]
     assert not ours

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from paxoskv import client, testing
-from paxoskv.client import JSON, ops
+from paxoskv import aio, testing
+from paxoskv.aio import JSON
+from paxoskv.client import ops
 from paxoskv.client.calls.keys import delete_matching
 from paxoskv.errors import BadRequest, GuardFailed
 from tests.client.fake import FakeNode, apply_and_drop
@@ -17,7 +18,7 @@ pytestmark = pytest.mark.core
 @pytest.mark.parametrize("by", ["expect", "revision"])
 @pytest.mark.parametrize("kind", ["client", "scoped", "guarded"])
 async def test_a_key_is_deleted_only_if_the_condition_holds(node: FakeNode, kind, by, previous) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         view = {"client": kv, "scoped": kv.scoped("a/"), "guarded": kv.scoped("a/").guarded(ops.absent("halt"))}[kind]
         old, new = await view.put("k", "old"), await view.put("k", "")
         wrong, right = ("old", "") if by == "expect" else (old.revision, new.revision)
@@ -32,7 +33,7 @@ async def test_a_key_is_deleted_only_if_the_condition_holds(node: FakeNode, kind
 
 
 async def test_a_failed_guard_is_not_taken_for_a_failed_condition(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "v")
         with pytest.raises(GuardFailed):
             await kv.guarded(ops.absent("k")).delete("k", expect="v")
@@ -50,7 +51,7 @@ async def test_a_failed_guard_is_not_taken_for_a_failed_condition(node: FakeNode
     ],
 )
 async def test_none_and_two_conditions_are_refused(node: FakeNode, condition, problem) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "1")
         for view in kv, kv.typed(JSON):
             with pytest.raises(BadRequest, match=problem):
@@ -59,7 +60,7 @@ async def test_none_and_two_conditions_are_refused(node: FakeNode, condition, pr
 
 
 async def test_a_retried_delete_reports_its_first_outcome(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "v")
         node.plan["txn"].append(apply_and_drop)
         assert await kv.delete("k", expect="v")
@@ -67,7 +68,7 @@ async def test_a_retried_delete_reports_its_first_outcome(node: FakeNode) -> Non
 
 
 async def test_a_typed_view_compares_decoded_values(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         view = kv.typed(JSON)
         await kv.put("k", '{ "b": [1, 2], "a": 1 }')
         assert not await view.delete("k", expect={"a": 2, "b": [1, 2]})
@@ -80,7 +81,7 @@ async def test_a_typed_view_compares_decoded_values(node: FakeNode) -> None:
 
 @pytest.mark.parametrize(("meanwhile", "left"), [("mine", None), ("theirs", b"theirs")])
 async def test_a_write_between_the_read_and_the_delete_is_compared_too(node: FakeNode, meanwhile, left) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "mine")
         writes = [meanwhile]
 
@@ -116,7 +117,7 @@ def test_one_blocking_client_takes_a_key_and_another_releases_it() -> None:
 
 async def test_a_typed_delete_without_a_condition_passes_no_new_argument_to_a_wrapper(node, monkeypatch):
     """A program of an earlier release may have wrapped `delete`, for example to count its calls."""
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("key", "1")
         delete = kv.delete
         monkeypatch.setattr(kv, "delete", lambda key, *, previous=False: delete(key, previous=previous))

@@ -4,14 +4,14 @@ import asyncio
 
 import pytest
 
-from paxoskv import Unavailable, client
+from paxoskv import Unavailable, aio
 from paxoskv.client.internals_for_recipes import why_closed
 
 pytestmark = pytest.mark.core
 
 
 async def test_the_last_block_closes_the_client_that_a_view_has_opened(node, kv):
-    view = client.connect(node.endpoint).scoped("shop/").with_timeout(9)
+    view = aio.connect(node.endpoint).scoped("shop/").with_timeout(9)
 
     async def visit(pause_s):
         async with view as entered:
@@ -31,7 +31,7 @@ async def test_a_view_leaves_an_open_client_open(kv):
 
 
 async def test_a_view_can_be_entered_after_a_failed_attempt(node):
-    view = client.connect(node.endpoint).scoped("shop/")
+    view = aio.connect(node.endpoint).scoped("shop/")
     await node.stop()
     with pytest.raises(Unavailable):
         await view.__aenter__()

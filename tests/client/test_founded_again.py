@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import paxoskv
-from paxoskv import client, testing
+from paxoskv import aio, testing
 from paxoskv.net import protocol
 from tests.client import serving
 from tests.client.fake import FakeNode, refuse
@@ -19,12 +19,12 @@ pytestmark = pytest.mark.core
 
 @pytest.mark.parametrize("refused_reads", [0, 100])
 async def test_the_watch_ends_and_other_calls_go_on_in_a_new_session(node: FakeNode, refused_reads: int) -> None:
-    async with client.connect(node.endpoint) as old, old.watch("k") as watch:
+    async with aio.connect(node.endpoint) as old, old.watch("k") as watch:
         lease = await old.lease(3600).__aenter__()
         await put_and_see(old, watch, 30)
         found_again(node)
         node.plan["sync"].extend([refuse(protocol.UNAVAILABLE)] * refused_reads)
-        async with client.connect(node.endpoint) as new:
+        async with aio.connect(node.endpoint) as new:
             for _ in range(3):
                 await new.put("theirs", "v")
             with pytest.raises(paxoskv.AnotherCluster, match="without a new cluster token"):
@@ -42,7 +42,7 @@ async def test_the_watch_ends_and_other_calls_go_on_in_a_new_session(node: FakeN
 
 
 async def test_a_lease_is_lost_as_soon_as_the_client_knows_that_the_cluster_was_founded_again(
-    node: FakeNode, kv: client.Client
+    node: FakeNode, kv: aio.Client
 ) -> None:
     """A renewal would not show it: the new cluster may have given the number to another client."""
     async with kv.watch("k") as watch:
@@ -58,7 +58,7 @@ async def test_a_lease_is_lost_as_soon_as_the_client_knows_that_the_cluster_was_
 
 
 async def test_a_busy_new_cluster_is_noticed_before_it_has_caught_up(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as old, old.watch("k") as watch:
+    async with aio.connect(node.endpoint) as old, old.watch("k") as watch:
         await put_and_see(old, watch, 30)
         found_again(node)
         with pytest.raises(paxoskv.AnotherCluster):
@@ -70,7 +70,7 @@ async def test_a_node_that_is_behind_ends_no_watch(node: FakeNode) -> None:
         connection.watches[request[1]] = serving.FakeWatch(*request[2:])
         connection.send(request[1], protocol.OK, serving.BALLOT, 1, 1)
 
-    async with client.connect(node.endpoint) as kv, kv.watch("k") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("k") as watch:
         await put_and_see(kv, watch, 5)
         reads = len(node.received("sync"))
         node.plan["watch"].append(resume_behind)
@@ -81,7 +81,7 @@ async def test_a_node_that_is_behind_ends_no_watch(node: FakeNode) -> None:
 
 
 async def test_a_watch_of_a_future_revision_is_resumed(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("k", revision=3) as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("k", revision=3) as watch:
         node.cut()
         await asyncio.sleep(3)
         await kv.put("other", "v")

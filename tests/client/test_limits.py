@@ -7,7 +7,7 @@ import asyncio
 import pytest
 import uvloop
 
-import paxoskv.client as client
+from paxoskv import aio
 from paxoskv.errors import OutcomeUnknown, Unavailable
 from tests.client.fake import FakeNode, fake_cluster, hold, serve
 from tests.support import eventually
@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 
 
 async def test_no_more_than_max_in_flight_are_sent(node: FakeNode) -> None:
-    async with client.connect(node.endpoint, max_in_flight=4) as kv:
+    async with aio.connect(node.endpoint, max_in_flight=4) as kv:
         node.always["get"] = hold
         gets = [asyncio.create_task(kv.get(f"k{number}")) for number in range(10)]
         await eventually(lambda: len(node.held) == 4)
@@ -30,7 +30,7 @@ async def test_no_more_than_max_in_flight_are_sent(node: FakeNode) -> None:
 
 async def test_call_that_waits_for_its_turn_keeps_its_deadline(node: FakeNode) -> None:
     node.always["get"] = node.always["put"] = hold
-    async with client.connect(node.endpoint, timeout_s=0.3, max_in_flight=1) as kv:
+    async with aio.connect(node.endpoint, timeout_s=0.3, max_in_flight=1) as kv:
         node.always["open"] = hold
         outcomes = await asyncio.gather(kv.get("k"), kv.get("k"), kv.put("k", "v"), return_exceptions=True)
     assert [type(outcome) for outcome in outcomes] == [Unavailable] * 3
@@ -39,7 +39,7 @@ async def test_call_that_waits_for_its_turn_keeps_its_deadline(node: FakeNode) -
 async def test_deadline_holds_when_the_node_stays_silent_everywhere(node: FakeNode) -> None:
     node.always["get"] = hold
     loop = asyncio.get_running_loop()
-    async with client.connect(node.endpoint, timeout_s=0.3) as kv:
+    async with aio.connect(node.endpoint, timeout_s=0.3) as kv:
         started_s = loop.time()
         with pytest.raises(Unavailable):
             await kv.get("k")
@@ -49,7 +49,7 @@ async def test_deadline_holds_when_the_node_stays_silent_everywhere(node: FakeNo
 @pytest.mark.asyncio_client
 async def test_a_timed_out_request_frees_its_place_in_flight(node: FakeNode) -> None:
     """It is overdue long before its node counts as silent."""
-    async with client.connect(node.endpoint, max_in_flight=1) as kv:
+    async with aio.connect(node.endpoint, max_in_flight=1) as kv:
         node.plan["get"].append(hold)
         with pytest.raises(Unavailable):
             await kv.with_timeout(0.05).get("k1")
@@ -59,7 +59,7 @@ async def test_a_timed_out_request_frees_its_place_in_flight(node: FakeNode) -> 
 
 @pytest.mark.asyncio_client
 async def test_late_answer_to_an_overdue_request_finds_nobody(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         node.plan["get"].append(hold)
         with pytest.raises(Unavailable):
             await kv.with_timeout(0.05).get("k1")
@@ -71,7 +71,7 @@ async def test_late_answer_to_an_overdue_request_finds_nobody(node: FakeNode) ->
 async def test_requests_beyond_the_transports_buffer_wait_and_arrive(node: FakeNode) -> None:
     """A node that reads slowly pauses the client instead of filling its memory (P33, P41)."""
     value = bytes(900_000)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "v")
         results = await asyncio.gather(*(kv.put(f"k{number}", value) for number in range(20)))
     assert len({result.revision for result in results}) == 20
@@ -79,7 +79,7 @@ async def test_requests_beyond_the_transports_buffer_wait_and_arrive(node: FakeN
 
 async def test_node_that_does_not_read_is_not_sent_more_than_fits(node: FakeNode) -> None:
     """P33. What never left is surely not applied; were everything sent, all outcomes would be unknown."""
-    async with client.connect(node.endpoint, timeout_s=3) as kv:
+    async with aio.connect(node.endpoint, timeout_s=3) as kv:
         await kv.put("k", "v")
         node.greeting = b""
         node.connections[0].transport.pause_reading()
@@ -90,7 +90,7 @@ async def test_node_that_does_not_read_is_not_sent_more_than_fits(node: FakeNode
 
 @pytest.mark.asyncio_client
 async def test_closing_fails_sent_writes_as_unknown_and_other_calls_as_unavailable(node: FakeNode) -> None:
-    async with client.connect(node.endpoint, max_in_flight=2) as kv:
+    async with aio.connect(node.endpoint, max_in_flight=2) as kv:
         await kv.put("k", "v")
         node.always["put"] = node.always["get"] = hold
         calls = [asyncio.create_task(call) for call in (kv.put("k", "sent"), kv.get("k"), kv.put("k", "waits"))]
@@ -101,7 +101,7 @@ async def test_closing_fails_sent_writes_as_unknown_and_other_calls_as_unavailab
 
 
 async def test_leaving_the_block_does_not_wait_for_a_dead_cluster(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "v")
         await node.stop()
         with pytest.raises(TimeoutError):
@@ -112,7 +112,7 @@ async def test_leaving_the_block_does_not_wait_for_a_dead_cluster(node: FakeNode
 
 async def test_error_inside_the_block_passes_through(node: FakeNode) -> None:
     async def story() -> None:
-        async with client.connect(node.endpoint) as kv:
+        async with aio.connect(node.endpoint) as kv:
             await kv.put("k", "v")
             raise ZeroDivisionError
 
@@ -128,7 +128,7 @@ async def test_a_crashed_connection_task_fails_calls_instead_of_hanging_them(
     """P38: a task that dies is noticed."""
     complaints: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         monkeypatch.setattr("paxoskv.client.transport.endpoint_selection.dial", None)
         await kv.get("k")
         node.cut()
@@ -143,7 +143,11 @@ async def test_a_crashed_connection_task_fails_calls_instead_of_hanging_them(
 @pytest.mark.asyncio_client
 @pytest.mark.parametrize(
     "part",
-    ["lease_keepalive.LeaseKeepalive._next_s", "lease_keepalive.LeaseKeepalive._renew", "state.WatchKeepalive._keep"],
+    [
+        "renewal.keepalive.LeaseKeepalive._next_s",
+        "renewal.keepalive.LeaseKeepalive._renew",
+        "state.WatchKeepalive._keep",
+    ],
     ids=["keeper", "renewal", "keepalive"],
 )
 async def test_a_crashed_background_task_ends_calls_watches_and_leases(
@@ -156,9 +160,9 @@ async def test_a_crashed_background_task_ends_calls_watches_and_leases(
 
     complaints: list[dict[str, object]] = []
     asyncio.get_running_loop().set_exception_handler(lambda loop, context: complaints.append(context))
-    broken = bug if part != "lease_keepalive.LeaseKeepalive._next_s" else None
-    monkeypatch.setattr(f"paxoskv.client.transport.{part}", broken)
-    async with client.connect(node.endpoint) as kv:
+    broken = bug if part != "renewal.keepalive.LeaseKeepalive._next_s" else None
+    monkeypatch.setattr(f"paxoskv.client.{part}", broken)
+    async with aio.connect(node.endpoint) as kv:
         lease = kv.lease(0.6)
         await lease.__aenter__()
         with pytest.raises((Unavailable, RuntimeError), match="died"):
@@ -174,7 +178,7 @@ async def test_a_crashed_background_task_ends_calls_watches_and_leases(
 @pytest.mark.asyncio_client
 def test_client_runs_on_uvloop() -> None:
     async def story() -> int:
-        async with fake_cluster(3) as nodes, client.connect([node.endpoint for node in nodes], timeout_s=60) as kv:
+        async with fake_cluster(3) as nodes, aio.connect([node.endpoint for node in nodes], timeout_s=60) as kv:
             await kv.put("k", "v")
             await nodes[0].stop()
             nodes[1].point_to(nodes[1])

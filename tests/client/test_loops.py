@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from paxoskv import client, ops
+from paxoskv import aio, ops
 from paxoskv.errors import WrongLoop
 from tests.client.fake import FakeNode
 
 pytestmark = pytest.mark.core
 
-CALLS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] = {
+CALLS: dict[str, Callable[[aio.Store], Awaitable[Any] | AsyncIterator[Any]]] = {
     "append": lambda kv: kv.append("k", "v"),
     "incr": lambda kv: kv.incr("k"),
     "attach": lambda kv: kv.attach("k", None),
@@ -50,7 +50,7 @@ CALLS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] 
     "ttl": lambda kv: kv.ttl("k"),
     "txn": lambda kv: kv.txn(then=[ops.put("k", "v")]),
 }
-MAKERS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]] = {
+MAKERS: dict[str, Callable[[aio.Store], Awaitable[Any] | AsyncIterator[Any]]] = {
     "observe": lambda kv: kv.observe("k"),
     "observe_range": lambda kv: kv.observe_range("k"),
     "conditional put": lambda kv: kv.put("k", "v", if_absent=True),
@@ -59,7 +59,7 @@ MAKERS: dict[str, Callable[[client.Store], Awaitable[Any] | AsyncIterator[Any]]]
     "watch from a revision": lambda kv: kv.watch(revision=1).__aenter__(),
     "watch in a loop": lambda kv: aiter(kv.watch(revision=1)),
     "view": lambda kv: kv.scoped("a/").put("k", "v"),
-    "lock": lambda kv: client.Lock(kv, "jobs").acquire(),
+    "lock": lambda kv: aio.Lock(kv, "jobs").acquire(),
 }
 
 
@@ -76,9 +76,9 @@ async def elsewhere(call: Callable[[], Any]) -> None:
 
 @pytest.mark.parametrize("call", [*CALLS.values(), *MAKERS.values()], ids=[*CALLS, *MAKERS])
 async def test_a_call_from_another_loop_is_refused_and_nothing_is_sent(
-    node: FakeNode, call: Callable[[client.Store], Any]
+    node: FakeNode, call: Callable[[aio.Store], Any]
 ) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await elsewhere(lambda: call(kv))
         assert node.payloads == []
         await kv.put("k", "v")
@@ -86,23 +86,23 @@ async def test_a_call_from_another_loop_is_refused_and_nothing_is_sent(
 
 def test_the_table_of_calls_covers_every_client_method() -> None:
     calls = inspect.getmembers(
-        client.Client, lambda one: inspect.iscoroutinefunction(one) or inspect.isasyncgenfunction(one)
+        aio.Client, lambda one: inspect.iscoroutinefunction(one) or inspect.isasyncgenfunction(one)
     )
     ends = {"open", "close", "aclose"}
     assert {name for name, _ in calls if not name.startswith("_")} - ends == CALLS.keys()
 
 
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
-async def test_a_call_of_a_client_that_is_not_entered_says_so(call: Callable[[client.Store], Any]) -> None:
-    begun = call(client.connect("a:1"))
+async def test_a_call_of_a_client_that_is_not_entered_says_so(call: Callable[[aio.Store], Any]) -> None:
+    begun = call(aio.connect("a:1"))
     with pytest.raises(RuntimeError, match="not entered"):
         await (anext(begun) if isinstance(begun, AsyncIterator) else begun)
 
 
 async def test_open_objects_keep_working_after_a_call_from_another_loop(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.lease() as lease, kv.watch("k") as watch:
-        lock = client.Lock(kv, "jobs")
-        barrier = client.Barrier(kv, "phase", 1)
+    async with aio.connect(node.endpoint) as kv, kv.lease() as lease, kv.watch("k") as watch:
+        lock = aio.Lock(kv, "jobs")
+        barrier = aio.Barrier(kv, "phase", 1)
         await lock.acquire()
         await barrier.enter()
 

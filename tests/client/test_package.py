@@ -31,7 +31,7 @@ def test_everything_exported_exists() -> None:
 
 @pytest.mark.parametrize(
     "use",
-    ["paxoskv.testing.cluster", "paxoskv.sync.connect", "paxoskv.errors.Unavailable", "paxoskv.client.Client"],
+    ["paxoskv.testing.cluster", "paxoskv.sync.connect", "paxoskv.errors.Unavailable", "paxoskv.Client"],
 )
 @pytest.mark.real_time
 def test_a_part_can_be_used_after_importing_the_package_alone(use: str) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv import client, errors, ops, sync
+from paxoskv import aio, errors, ops, sync
 from paxoskv.node.runtime.exits import NodeFailure, Quarantined
 from tests.client.fake import FakeNode
 from tests.virtual_time import in_thread
@@ -45,7 +45,7 @@ def test_the_failure_of_a_node_under_test_arrives(error: NodeFailure) -> None:
 
 
 async def test_results_arrive_as_they_were(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         count = ops.incr("n")
         done = await kv.txn(compare=[ops.absent("n")], then=[count, ops.get("n")])
         results = [done, await kv.get("n"), await kv.range("n"), await kv.count("n"), await kv.get_many(["n"])]

@@ -26,7 +26,7 @@ from typing_extensions import TypedDict
 
 from paxoskv import BadRequest
 from paxoskv.client.codecs import to_codec
-from paxoskv.client.warn_once import occurrences
+from paxoskv.client_process.warn_once import occurrences
 from tests.client.threaded import Threaded
 
 pytestmark = pytest.mark.core

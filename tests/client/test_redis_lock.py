@@ -8,7 +8,7 @@ from decimal import Decimal
 
 import pytest
 
-from paxoskv import BadRequest, GuardFailed, OutcomeUnknown, Unavailable, client, sync
+from paxoskv import BadRequest, GuardFailed, OutcomeUnknown, Unavailable, aio, sync
 from paxoskv.compat.redis import AsyncLock, Lock, LockError, LockNotOwnedError
 from tests.client.fake import hold, serve
 from tests.support import eventually
@@ -31,7 +31,7 @@ def apply_held(node):
 
 
 async def test_the_key_outlasts_its_client_and_nothing_renews_it(node, kv):
-    async with client.connect(node.endpoint) as other:
+    async with aio.connect(node.endpoint) as other:
         lock = AsyncLock(other, "files/.env", timeout=30)
         assert await lock.acquire()
         await asyncio.sleep(20)
@@ -96,7 +96,7 @@ async def test_a_late_extension_cannot_shorten_the_lock(node, kv):
     with pytest.raises(OutcomeUnknown):
         await lock.extend(1, replace_ttl=True)
     node.always.clear()
-    async with client.connect(node.endpoint) as other:
+    async with aio.connect(node.endpoint) as other:
         worker = AsyncLock(other, "name", timeout=10)
         worker.local.token = lock.local.token
         await worker.extend(600, replace_ttl=True)

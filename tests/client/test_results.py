@@ -10,8 +10,9 @@ from unittest.mock import create_autospec, patch
 
 import pytest
 
-from paxoskv import JSON, client, sync
-from paxoskv.client import Cache, Counter, Event, Lock, ops
+from paxoskv import JSON, aio, sync
+from paxoskv.aio import Cache, Counter, Event, Lock
+from paxoskv.client import ops
 from paxoskv.client.calls.bulk_writes import KEYS_MAX
 from paxoskv.errors import BadRequest, InvalidValue, NotANumber, TooLarge
 from tests.client.fake import FakeNode, refuse
@@ -25,7 +26,7 @@ is_coroutine_function = (inspect if hasattr(inspect, "markcoroutinefunction") el
 """The one that knows functions that are only marked as such."""
 
 
-async def test_a_result_is_false_if_nothing_was_changed_or_found(kv: client.Client) -> None:
+async def test_a_result_is_false_if_nothing_was_changed_or_found(kv: aio.Client) -> None:
     assert not await kv.get("k")
     assert not await kv.put("k", "v", if_present=True)
     assert await kv.cas("k", "v", absent=True)
@@ -54,7 +55,7 @@ async def test_reads_and_operations_that_find_or_write_nothing_are_false(kv):
 
 
 def test_an_empty_page_is_true_if_more_follow():
-    assert client.RangeResult((), client.Continuation(7, b"k"), 7, 7, (1, 1))
+    assert aio.RangeResult((), aio.Continuation(7, b"k"), 7, 7, (1, 1))
     assert ops.Page(0, True, ())
 
 
@@ -74,7 +75,7 @@ def test_the_blocking_client_knows_the_revision_zero_and_false_results(node):
         assert not any(kv.txn(then=[ops.put("k", "w", if_absent=True)]).results)
 
 
-async def test_entries_are_found_by_text_and_by_bytes(kv: client.Client) -> None:
+async def test_entries_are_found_by_text_and_by_bytes(kv: aio.Client) -> None:
     await kv.put("ä", "1")
     entries = (await kv.get_many(["ä", "none"])).entries
     async with Cache(kv) as cache:
@@ -88,7 +89,7 @@ async def test_entries_are_found_by_text_and_by_bytes(kv: client.Client) -> None
                 found["none"]
 
 
-async def test_a_watch_goes_on_after_any_event(kv: client.Client) -> None:
+async def test_a_watch_goes_on_after_any_event(kv: aio.Client) -> None:
     """Also in the middle of a revision, and after a transaction that wrote one key several times."""
     async with kv.watch("k") as events:
         await kv.put_many({"k1": "1", "other": "", "k2": "2", "k3": "3"})
@@ -106,14 +107,14 @@ async def test_a_watch_goes_on_after_any_event(kv: client.Client) -> None:
         kv.watch("k", after=told[0].revision)
 
 
-async def test_an_event_of_other_keys_leaves_nothing_out(kv: client.Client) -> None:
+async def test_an_event_of_other_keys_leaves_nothing_out(kv: aio.Client) -> None:
     await kv.put_many({"a": "1", "b": "2"})
     event = Event(1, b"z", None, None, False)
     async with kv.watch(after=event) as events:
         assert [(await events.next(PATIENCE_S)).key, (await events.next(PATIENCE_S)).key] == [b"a", b"b"]
 
 
-async def test_a_typed_view_tells_null_from_nothing_and_has_revisions(kv: client.Client) -> None:
+async def test_a_typed_view_tells_null_from_nothing_and_has_revisions(kv: aio.Client) -> None:
     typed = kv.typed(JSON)
     assert await typed.find("k") is None
     assert await typed.cas("k", None, absent=True)
@@ -127,7 +128,7 @@ async def test_a_typed_view_tells_null_from_nothing_and_has_revisions(kv: client
     await events.aclose()
 
 
-async def test_objects_say_what_they_are(node: FakeNode, kv: client.Client) -> None:
+async def test_objects_say_what_they_are(node: FakeNode, kv: aio.Client) -> None:
     assert repr(kv) == f"<Client of {node.endpoint}>"
     assert repr(kv.scoped("a/")) == "<Store of the keys that begin with b'a/'>"
     assert repr(Lock(kv, "jobs")) == "<Lock: the lock 'jobs'>"
@@ -146,7 +147,7 @@ def test_the_help_of_the_blocking_client_knows_no_event_loop(name: str) -> None:
         assert re.findall(r"async \w+|await|[Cc]oroutine|Async\w+", text) == []
 
 
-@pytest.mark.parametrize("face", [client.Client, client.Lock, client.Election, client.Queue, client.TypedStore])
+@pytest.mark.parametrize("face", [aio.Client, aio.Lock, aio.Election, aio.Queue, aio.TypedStore])
 def test_mocks_know_what_is_awaited(face: type) -> None:
     mock = create_autospec(face, instance=True)
     for name, method in inspect.getmembers(face, inspect.isfunction):
@@ -155,7 +156,7 @@ def test_mocks_know_what_is_awaited(face: type) -> None:
             assert is_coroutine_function(getattr(mock, name)), name
 
 
-async def test_errors_name_the_key(kv: client.Client) -> None:
+async def test_errors_name_the_key(kv: aio.Client) -> None:
     await kv.put("good", "1")
     await kv.put("odd", b"{\xff")
     await kv.put("worse", b"{")
@@ -175,7 +176,7 @@ async def test_errors_name_the_key(kv: client.Client) -> None:
             await events.next(0.01)
 
 
-async def test_any_number_of_keys_is_written(node: FakeNode, kv: client.Client) -> None:
+async def test_any_number_of_keys_is_written(node: FakeNode, kv: aio.Client) -> None:
     """The last value of each counts, also where they are in different transactions."""
     count = 3 * KEYS_MAX
     items = [(f"k{number % count}", str(number)) for number in range(2 * count)]
@@ -188,7 +189,7 @@ async def test_any_number_of_keys_is_written(node: FakeNode, kv: client.Client) 
         await kv.put_all({"": ""})
 
 
-async def test_two_values_of_any_allowed_size_are_compared_and_set(kv: client.Client) -> None:
+async def test_two_values_of_any_allowed_size_are_compared_and_set(kv: aio.Client) -> None:
     old, new = b"1" * (3 << 19), b"2" * (3 << 19)
     await kv.put("k", old)
     for keep_lease in (False, True):

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from paxoskv import client, ops, sync
+from paxoskv import aio, ops, sync
 from paxoskv.errors import Compacted, TooLarge
 from tests.client.fake import FakeNode
 from tests.client.threaded import Threaded
@@ -17,17 +17,17 @@ ACCOUNTS = ("a", "b", "c")
 TOTAL = 300
 
 
-async def balance(transaction: client.Transaction, account: str) -> int:
+async def balance(transaction: aio.Transaction, account: str) -> int:
     """Return what an account holds."""
     return int(await transaction.get(account) or 0)
 
 
 async def test_transact_retries_after_a_concurrent_change(node: FakeNode) -> None:
     attempts: list[int] = []
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put_many({"a": "10", "b": "0"})
 
-        async def move(transaction: client.Transaction) -> int:
+        async def move(transaction: aio.Transaction) -> int:
             have = await balance(transaction, "a")
             if not attempts:
                 await kv.put("a", "20")
@@ -46,13 +46,13 @@ async def test_transact_retries_after_a_concurrent_change(node: FakeNode) -> Non
 
 async def test_the_work_sees_one_state_and_money_is_neither_made_nor_lost(node: FakeNode) -> None:
     """Every attempt sees the same sum, also those that come to nothing."""
-    async with client.connect(node.endpoint) as one, client.connect(node.endpoint) as other:
+    async with aio.connect(node.endpoint) as one, aio.connect(node.endpoint) as other:
         await one.put_many(dict.fromkeys(ACCOUNTS, str(TOTAL // len(ACCOUNTS))))
 
-        async def move(kv: client.Store, number: int) -> None:
+        async def move(kv: aio.Store, number: int) -> None:
             giver, taker = ACCOUNTS[number % 3], ACCOUNTS[(number + 1) % 3]
 
-            async def work(transaction: client.Transaction) -> None:
+            async def work(transaction: aio.Transaction) -> None:
                 found = {account: await balance(transaction, account) for account in ACCOUNTS}
                 assert sum(found.values()) == TOTAL
                 transaction.put(giver, str(found[giver] - number))
@@ -67,9 +67,9 @@ async def test_the_work_sees_one_state_and_money_is_neither_made_nor_lost(node: 
 
 
 async def test_keys_come_and_go_and_nothing_is_written_for_work_that_fails(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.lease(600) as lease:
+    async with aio.connect(node.endpoint) as kv, kv.lease(600) as lease:
 
-        async def first(transaction: client.Transaction) -> None:
+        async def first(transaction: aio.Transaction) -> None:
             assert set(await asyncio.gather(transaction.get("k"), transaction.get("l"))) == {None}
             transaction.put("k", "v", lease=lease)
             transaction.put("l", "v")
@@ -81,14 +81,14 @@ async def test_keys_come_and_go_and_nothing_is_written_for_work_that_fails(node:
         assert found is not None
         assert found.lease == lease.id
 
-        async def fail(transaction: client.Transaction) -> None:
+        async def fail(transaction: aio.Transaction) -> None:
             transaction.delete("app/k")
             raise ZeroDivisionError
 
         with pytest.raises(ZeroDivisionError):
             await kv.transact(fail)
 
-        async def too_much(transaction: client.Transaction) -> None:
+        async def too_much(transaction: aio.Transaction) -> None:
             for number in range(129):
                 transaction.put(f"{number}", "v")
 
@@ -99,10 +99,10 @@ async def test_keys_come_and_go_and_nothing_is_written_for_work_that_fails(node:
 
 async def test_work_on_a_state_that_was_forgotten_begins_anew(node: FakeNode) -> None:
     attempts: list[bytes | None] = []
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("a", "1")
 
-        async def work(transaction: client.Transaction) -> None:
+        async def work(transaction: aio.Transaction) -> None:
             attempts.append(await transaction.get("a"))
             if len(attempts) == 1:
                 await kv.compact((await kv.put("a", "2")).revision)
@@ -111,7 +111,7 @@ async def test_work_on_a_state_that_was_forgotten_begins_anew(node: FakeNode) ->
         await kv.transact(work)
         assert attempts == [b"1", b"2"]
 
-        async def asks_for_the_past(transaction: client.Transaction) -> None:
+        async def asks_for_the_past(transaction: aio.Transaction) -> None:
             await kv.get("a", revision=1)
 
         with pytest.raises(Compacted):

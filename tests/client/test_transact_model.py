@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from paxoskv import client, ops
+from paxoskv import aio, ops
 from paxoskv.kv.key_records import DEADLINE
 from tests.client.threaded import Threaded
 
@@ -62,7 +62,7 @@ async def asyncio_work(steps, transaction):
 async def by_txn(kv, steps):
     """Make the same calls in a `txn`, which shows that the model has its rules."""
     done = await kv.txn(then=blocking_work(steps, ops))
-    return [result.value if isinstance(result, client.Entry) else None for result in done.results]
+    return [result.value if isinstance(result, aio.Entry) else None for result in done.results]
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -7,8 +7,9 @@ from typing import Any
 
 import pytest
 
-from paxoskv import client
-from paxoskv.client import JSON, ops
+from paxoskv import aio
+from paxoskv.aio import JSON
+from paxoskv.client import ops
 from paxoskv.client.calls import ranges
 from paxoskv.errors import BadRequest, GuardFailed, NotANumber, OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
@@ -21,7 +22,7 @@ PATIENCE_S = 30.0
 
 
 async def test_a_scoped_view_has_the_whole_api_under_its_prefix(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         app = kv.scoped("app/").scoped("x/")
         await kv.put("outside", "v")
         await app.put("a", "1")
@@ -51,7 +52,7 @@ async def test_a_scoped_view_has_the_whole_api_under_its_prefix(node: FakeNode) 
 
 
 async def test_a_scoped_view_watches_and_leases_under_its_prefix(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         app = kv.scoped("app/")
         async with app.watch("", previous=True) as events, app.lease(600) as lease:
             await kv.put("outside", "v", lease=lease)
@@ -68,7 +69,7 @@ async def test_a_scoped_view_watches_and_leases_under_its_prefix(node: FakeNode)
 
 async def test_a_refusal_under_a_guard_names_the_operation_that_the_caller_knows(node: FakeNode) -> None:
     """The guard wraps the call into a transaction of its own, which is nobody's business."""
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put_many({"epoch": "7", "text": "no number"})
         guarded = kv.guarded(ops.value("epoch", "=", "7"))
         with pytest.raises(NotANumber) as alone:
@@ -81,12 +82,12 @@ async def test_a_refusal_under_a_guard_names_the_operation_that_the_caller_knows
 
 
 async def test_a_guarded_view_writes_as_long_as_its_guards_hold(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("epoch", "7")
         guarded = kv.guarded(ops.value("epoch", "=", "7")).scoped("app/")
         assert (await guarded.put("k", "v")).written
         assert (await guarded.put("k", "w", if_absent=True)).written is False
-        assert (await guarded.put("k", "w", previous=True)).previous == client.Entry(b"k", b"v", 2, 2, 1, 0)
+        assert (await guarded.put("k", "w", previous=True)).previous == aio.Entry(b"k", b"v", 2, 2, 1, 0)
         assert (await guarded.incr("n", 3)).value == 3
         assert (await guarded.append("t", "ab")).size_bytes == 2
         assert (await guarded.cas("k", "x", expect="w")).succeeded
@@ -119,7 +120,7 @@ async def test_a_guarded_view_writes_as_long_as_its_guards_hold(node: FakeNode) 
 
 
 async def test_a_guarded_view_does_nothing_that_it_cannot_guard(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         guarded = kv.guarded(ops.absent("halt"))
         for call in (guarded.compact(1), guarded.grant(10), guarded.revoke(1)):
             with pytest.raises(BadRequest, match="guarded view"):
@@ -129,14 +130,14 @@ async def test_a_guarded_view_does_nothing_that_it_cannot_guard(node: FakeNode) 
 async def test_a_guarded_write_whose_answer_is_lost_is_applied_once(node: FakeNode) -> None:
     """P25, P27: the guard does not hold any more when the retry comes, which gets the first reply."""
     node.plan["txn"].append(apply_and_drop)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         assert (await kv.guarded(ops.absent("n")).incr("n")).value == 1
         assert (await kv.get("n")).value == b"1"
 
 
 async def test_a_view_has_a_time_limit_of_its_own(node: FakeNode) -> None:
     node.always["get"] = hold
-    async with client.connect(node.endpoint, timeout_s=600) as kv:
+    async with aio.connect(node.endpoint, timeout_s=600) as kv:
         with pytest.raises(Unavailable):
             await kv.with_timeout(0.05).get("k")
         with pytest.raises(Unavailable):
@@ -147,7 +148,7 @@ async def test_a_view_has_a_time_limit_of_its_own(node: FakeNode) -> None:
 
 
 async def test_views_may_be_made_before_the_client_is_entered(node: FakeNode) -> None:
-    kv = client.connect(node.endpoint)
+    kv = aio.connect(node.endpoint)
     app = kv.scoped("app/")
     with pytest.raises(RuntimeError, match="not entered"):
         await app.get("k")
@@ -156,7 +157,7 @@ async def test_views_may_be_made_before_the_client_is_entered(node: FakeNode) ->
 
 
 async def test_typed_values(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         typed = kv.scoped("cfg/").typed(JSON)
         assert await typed.get("a") is None
         await typed.put("a", {"ä": [1, None, 2.5]})
@@ -177,7 +178,7 @@ async def test_update_loses_no_change(node: FakeNode) -> None:
     def increased(value: Any) -> Any:
         return (value or 0) + 1
 
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         typed = kv.typed(JSON)
         values = await asyncio.gather(*(typed.update("n", increased) for _ in range(20)))
         assert sorted(values) == list(range(1, 21))
@@ -186,7 +187,7 @@ async def test_update_loses_no_change(node: FakeNode) -> None:
 
 async def test_update_leaves_a_key_under_its_lease(node: FakeNode) -> None:
     """Else it would outlive its owner."""
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         typed = kv.typed(JSON)
         async with kv.lease(600) as lease:
             await typed.put("n", 1, lease=lease)
@@ -195,7 +196,7 @@ async def test_update_leaves_a_key_under_its_lease(node: FakeNode) -> None:
 
 
 async def test_sync_says_how_far_the_store_is(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "v")
         assert (await kv.sync()).revision == 1
     assert protocol.decode(node.received("sync")[0])[2] == protocol.LINEARIZABLE
@@ -203,7 +204,7 @@ async def test_sync_says_how_far_the_store_is(node: FakeNode) -> None:
 
 async def test_a_guarded_write_of_unknown_fate_is_told_as_such(node: FakeNode) -> None:
     node.always["txn"] = drop
-    async with client.connect(node.endpoint, timeout_s=0.3) as kv:
+    async with aio.connect(node.endpoint, timeout_s=0.3) as kv:
         with pytest.raises(OutcomeUnknown):
             await kv.guarded(ops.absent("halt")).put("k", "v")
 
@@ -221,7 +222,7 @@ async def test_a_guarded_write_of_unknown_fate_is_told_as_such(node: FakeNode) -
 )
 async def test_a_sorted_range_is_the_same_in_pages_and_in_a_transaction(node, monkeypatch, how, expected):
     monkeypatch.setattr(serving, "PAGE_KEYS_MAX", 2)
-    async with client.connect(node.endpoint) as whole:
+    async with aio.connect(node.endpoint) as whole:
         kv = whole.scoped("p/")
         for key, value in ("d0", "b2", "c1", "a2", "d3"):
             await kv.put(key, value)
@@ -239,7 +240,7 @@ async def test_a_sorted_range_with_a_large_limit_takes_linear_work(node, monkeyp
     monkeypatch.setattr(serving, "PAGE_KEYS_MAX", 4)
     sizes = []
     monkeypatch.setattr(ranges, "sorted", lambda some, **how: sizes.append(len(some)) or sorted(some, **how), False)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put_all({f"{number:03}": f"{999 - number}" for number in range(200)})
         found = await kv.sorted_range("", by="value", limit=50)
     assert [one.key for one in found.entries] == [b"%03d" % number for number in range(199, 149, -1)]

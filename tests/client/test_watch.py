@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from paxoskv import client
-from paxoskv.client import events, ops
-from paxoskv.client.transport import state
+from paxoskv import aio
+from paxoskv.client import ops, state
+from paxoskv.client.transport import watch_events as events
 from paxoskv.client.transport.session import SILENT_S_MAX
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.kv.limits import KvLimits
@@ -28,30 +28,30 @@ def endpoints(nodes: list[FakeNode]) -> str:
     return ",".join(node.endpoint for node in nodes)
 
 
-async def take(watch: client.Watch, count: int) -> list[client.Event]:
+async def take(watch: aio.Watch, count: int) -> list[aio.Event]:
     """Return the next events."""
     return [await watch.next(PATIENCE_S) for _ in range(count)]
 
 
 async def test_events_say_what_happened(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("a/", previous=True) as events:
+    async with aio.connect(node.endpoint) as kv, kv.watch("a/", previous=True) as events:
         await kv.put("a/1", "x")
         await kv.put("b", "elsewhere")
         await kv.txn(then=[ops.put("a/1", "y"), ops.put("a/2", "z")])
         await kv.delete("a/1")
         made, changed, other, gone = await take(events, 4)
-    x, y = client.Entry(b"a/1", b"x", 1, 1, 1, 0), client.Entry(b"a/1", b"y", 1, 3, 2, 0)
-    assert made == client.Event(1, b"a/1", x, None, True)
+    x, y = aio.Entry(b"a/1", b"x", 1, 1, 1, 0), aio.Entry(b"a/1", b"y", 1, 3, 2, 0)
+    assert made == aio.Event(1, b"a/1", x, None, True)
     assert (made.is_create, made.is_delete, made.value) == (True, False, b"x")
-    assert changed == client.Event(3, b"a/1", y, x, False)
+    assert changed == aio.Event(3, b"a/1", y, x, False)
     assert (changed.is_create, other.is_create) == (False, True)
     assert (other.revision, other.key, other.is_last) == (3, b"a/2", True)
-    assert gone == client.Event(4, b"a/1", None, y, True)
+    assert gone == aio.Event(4, b"a/1", None, y, True)
     assert (gone.is_delete, gone.is_create, gone.value) == (True, False, None)
 
 
 async def test_a_watch_tells_what_comes_after_its_beginning_and_nothing_before(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "before")
         async with kv.watch("") as events:
             await kv.put("k", "after")
@@ -63,7 +63,7 @@ async def test_a_watch_tells_what_comes_after_its_beginning_and_nothing_before(n
 async def test_the_timeout_of_next_starts_only_when_the_watch_has_started(node: FakeNode) -> None:
     """Else a change between a first wait in vain and a second one would be told to nobody."""
     node.plan["sync"].append(hold)
-    async with client.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
+    async with aio.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
         watch = kv.watch("")
         waiting = asyncio.ensure_future(watch.next(0.0))
         await eventually(lambda: node.held, PATIENCE_S)
@@ -76,7 +76,7 @@ async def test_the_timeout_of_next_starts_only_when_the_watch_has_started(node: 
 
 
 async def test_a_watch_begins_at_any_revision_that_is_known(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         for value in ("1", "2", "3"):
             await kv.put("k", value)
         async with kv.watch(key="k", revision=2) as past, kv.watch(key="k", revision=5) as future:
@@ -87,7 +87,7 @@ async def test_a_watch_begins_at_any_revision_that_is_known(node: FakeNode) -> N
 
 
 async def test_intervals_keys_and_kinds_are_told_apart(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         watches = (
             kv.watch_key("k"),
             kv.watch(start="k", end="m"),
@@ -106,7 +106,7 @@ async def test_intervals_keys_and_kinds_are_told_apart(node: FakeNode) -> None:
 
 
 async def test_batches_hold_whole_revisions_and_progress_says_that_nothing_happened(node: FakeNode) -> None:
-    async with asyncio.timeout(PATIENCE_S), client.connect(node.endpoint) as kv, kv.watch("a") as watch:
+    async with asyncio.timeout(PATIENCE_S), aio.connect(node.endpoint) as kv, kv.watch("a") as watch:
         await kv.put_many({"a1": "v", "a2": "v"})
         async for batch in watch.batches(progress=True):
             assert (batch.revision, [event.is_last for event in batch.events]) == (1, [False, True])
@@ -114,13 +114,13 @@ async def test_batches_hold_whole_revisions_and_progress_says_that_nothing_happe
         await kv.put("b", "v")
         node.tell(protocol.PROGRESS, 2, 0)
         async for batch in watch.batches(progress=True):
-            assert batch == client.Batch(2, ())
+            assert batch == aio.Batch(2, ())
             break
         assert watch.revision == 2
 
 
 async def test_a_revision_that_is_half_read_is_read_to_its_end(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await kv.put_many({"a": "v", "b": "v", "c": "v"})
         assert (await watch.next(PATIENCE_S)).key == b"a"
         assert watch.revision == 0, "whoever went on after it would miss the others"
@@ -131,7 +131,7 @@ async def test_a_revision_that_is_half_read_is_read_to_its_end(node: FakeNode) -
 
 
 async def test_a_watch_goes_on_where_it_was_after_every_kind_of_loss(trio: list[FakeNode]) -> None:
-    async with client.connect(endpoints(trio)) as kv, kv.watch("") as watch:
+    async with aio.connect(endpoints(trio)) as kv, kv.watch("") as watch:
         for number, disturb in enumerate([trio[0].cut, lambda: None, trio[0].cut, trio[0].cut], start=1):
             disturb()
             await kv.put("k", f"{number}")
@@ -147,12 +147,12 @@ async def test_a_watch_goes_on_where_it_was_after_every_kind_of_loss(trio: list[
 
 async def test_without_any_other_call_a_lost_watch_finds_another_node(trio: list[FakeNode]) -> None:
     """An idle client has no connection to wait on; a client with a watch is not idle."""
-    async with client.connect(endpoints(trio)) as kv, kv.watch("") as watch:
+    async with aio.connect(endpoints(trio)) as kv, kv.watch("") as watch:
         await trio[0].stop()
         await eventually(lambda: trio[1].received("watch") or trio[2].received("watch"), PATIENCE_S)
         for node in trio[1:]:
             node.point_to(node)
-        async with client.connect(trio[1].endpoint) as other:
+        async with aio.connect(trio[1].endpoint) as other:
             await other.put("k", "v")
         assert (await watch.next(PATIENCE_S)).value == b"v"
 
@@ -160,7 +160,7 @@ async def test_without_any_other_call_a_lost_watch_finds_another_node(trio: list
 async def test_a_node_that_is_behind_tells_nothing_twice(trio: list[FakeNode]) -> None:
     """P29: no time travel. The other nodes have not applied yet what the first one has told."""
     trio[1].told_revision = trio[2].told_revision = 1
-    async with client.connect(endpoints(trio)) as kv, kv.watch("") as watch:
+    async with aio.connect(endpoints(trio)) as kv, kv.watch("") as watch:
         for value in ("1", "2", "3"):
             await kv.put("k", value)
         assert len(await take(watch, 3)) == 3
@@ -178,7 +178,7 @@ async def test_a_node_that_is_behind_tells_nothing_twice(trio: list[FakeNode]) -
 
 async def test_a_repeated_old_revision_causes_a_reconnect_and_is_not_delivered(trio: list[FakeNode]) -> None:
     """H1, P29: whatever a node does, a reader never sees a revision twice."""
-    async with client.connect(endpoints(trio[:2])) as kv, kv.watch("") as watch:
+    async with aio.connect(endpoints(trio[:2])) as kv, kv.watch("") as watch:
         await kv.put("k", "1")
         await take(watch, 1)
         number = protocol.decode(trio[0].received("watch")[0])[1]
@@ -191,7 +191,7 @@ async def test_a_repeated_old_revision_causes_a_reconnect_and_is_not_delivered(t
 
 
 async def test_a_revision_in_parts_is_told_when_it_is_whole(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]
         record = (b"v", 7, 7, 1, 0)
@@ -210,7 +210,7 @@ async def test_a_revision_in_parts_is_told_when_it_is_whole(node: FakeNode) -> N
 
 async def test_the_rest_of_a_revision_in_parts_may_be_nothing(node: FakeNode) -> None:
     """What is left of it was not for this watch: that everything up to it has been told is all that still comes."""
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]
         record = (b"v", 7, 7, 1, 0)
@@ -225,7 +225,7 @@ async def test_the_rest_of_a_revision_in_parts_may_be_nothing(node: FakeNode) ->
 
 async def test_a_part_that_is_followed_by_an_older_revision_costs_the_connection(node: FakeNode) -> None:
     """H1, P28: also if the frame tells all that follows."""
-    async with client.connect(node.endpoint) as kv, kv.watch("", revision=1):
+    async with aio.connect(node.endpoint) as kv, kv.watch("", revision=1):
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]
         older, newer = ((5, ((b"k", None, None),)), (7, ((b"k", None, None),)))
@@ -238,7 +238,7 @@ async def test_a_part_that_is_followed_by_an_older_revision_costs_the_connection
 
 async def test_one_frame_serves_several_watches_with_keys_relative_to_their_scopes(node: FakeNode) -> None:
     """Views name keys by what follows their prefix; who has ended is passed over, who is not named is not told."""
-    async with client.connect(node.endpoint) as kv, kv.watch("a/") as plain, kv.scoped("a/").watch("") as scoped:
+    async with aio.connect(node.endpoint) as kv, kv.watch("a/") as plain, kv.scoped("a/").watch("") as scoped:
         async with kv.watch("a/"):
             await eventually(lambda: len(node.received("watch")) == 3, PATIENCE_S)
         numbers = tuple(protocol.decode(request)[1] for request in node.received("watch"))
@@ -254,7 +254,7 @@ async def test_one_frame_serves_several_watches_with_keys_relative_to_their_scop
 
 
 async def test_a_part_is_forgotten_with_its_node(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]
         node.connections[0].send(0, protocol.EVENTS, 0, ((1, ((b"a", (b"v", 1, 1, 1, 0), None),)),), (number,))
@@ -287,7 +287,7 @@ async def test_malformed_events_cost_the_connection_and_nothing_else(node: FakeN
     told: the last complete revision, and the changes as `[[revision, [[key, record, previous], ...]], ...]`. A record
     is `[value, created, modified, version, lease]`.
     """
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]
         node.connections[0].send(0, protocol.EVENTS, *told, (number,))
@@ -298,7 +298,7 @@ async def test_malformed_events_cost_the_connection_and_nothing_else(node: FakeN
 
 async def test_a_revision_told_twice_is_read_once(node: FakeNode) -> None:
     """P29: unique."""
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]
         change = (1, ((b"k", None, None),))
@@ -310,7 +310,7 @@ async def test_a_revision_told_twice_is_read_once(node: FakeNode) -> None:
 
 async def test_progress_moves_the_place_where_a_watch_goes_on(node: FakeNode) -> None:
     """Else a watch of a quiet key would fall out of the window of a busy store (etcd's issue 15220, P29)."""
-    async with client.connect(node.endpoint) as kv, kv.watch(key="quiet") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch(key="quiet") as watch:
         for _ in range(5):
             await kv.put("busy", "v")
         node.tell(protocol.PROGRESS, 5, 0)
@@ -322,7 +322,7 @@ async def test_progress_moves_the_place_where_a_watch_goes_on(node: FakeNode) ->
 
 async def test_progress_does_not_advance_an_unconfirmed_watch(node: FakeNode) -> None:
     node.plan["watch"].append(hold)
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await kv.put("k", "v")
         node.tell(protocol.PROGRESS, 1, 0)
         await kv.get("k")
@@ -331,7 +331,7 @@ async def test_progress_does_not_advance_an_unconfirmed_watch(node: FakeNode) ->
 
 
 async def test_compacted_is_told_after_all_that_is_known(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         for value in ("1", "2", "3"):
             await kv.put("k", value)
         await kv.compact(2)
@@ -353,7 +353,7 @@ async def test_compacted_is_told_after_all_that_is_known(node: FakeNode) -> None
 
 async def test_a_slow_reader_holds_little_and_misses_nothing(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(events, "HELD_BYTES_MAX", 20 * events.EVENT_BYTES)
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await asyncio.gather(*(kv.put("k", f"{number}") for number in range(200)))
         await eventually(lambda: node.received("cancel"), PATIENCE_S)
         held = watch._stream
@@ -367,7 +367,7 @@ async def test_a_slow_reader_holds_little_and_misses_nothing(node: FakeNode, mon
 async def test_few_large_changes_are_too_many_to_hold_as_well(node: FakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is larger than all that may wait, and is told all the same; what was there before counts as well."""
     monkeypatch.setattr(events, "HELD_BYTES_MAX", 50_000)
-    async with client.connect(node.endpoint) as kv, kv.watch("", previous=True) as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("", previous=True) as watch:
         for number in range(1, 6):
             await kv.put("k", b"%d" % number * 60_000)
         held = watch._stream
@@ -385,7 +385,7 @@ async def test_a_large_revision_in_parts_is_counted_when_it_is_whole(
 ) -> None:
     """Asked to stop within it, a node would begin it again and again."""
     monkeypatch.setattr(events, "HELD_BYTES_MAX", 1_000)
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: node.received("watch"), PATIENCE_S)
         number = protocol.decode(node.received("watch")[0])[1]
         record = (b"v" * 900, 7, 7, 1, 0)
@@ -403,7 +403,7 @@ async def test_a_large_revision_does_not_pause_a_reader_that_waits(
 ) -> None:
     """The watch would have to start anew, which fails if a client has compacted the history meanwhile."""
     monkeypatch.setattr(events, "HELD_BYTES_MAX", 1_000)
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         event, _ = await asyncio.gather(watch.next(PATIENCE_S), kv.put("k", bytes(2_000)))
         await kv.get("k")
         assert (event.key, node.received("cancel")) == (b"k", [])
@@ -411,14 +411,14 @@ async def test_a_large_revision_does_not_pause_a_reader_that_waits(
 
 async def test_too_many_watches_are_told_at_the_beginning(node: FakeNode) -> None:
     node.plan["watch"].append(refuse(protocol.TOO_MANY_WATCHES, 700))
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         with pytest.raises(Overloaded, match="could not start") as told:
             await watch.next(PATIENCE_S)
     assert told.value.retry_after_s == 0.7
 
 
 async def test_a_watch_that_has_begun_waits_for_room_elsewhere(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: watch._stream is not None and watch._stream.is_confirmed, PATIENCE_S)
         node.plan["watch"].append(refuse(protocol.TOO_MANY_WATCHES))
         node.cut()
@@ -428,7 +428,7 @@ async def test_a_watch_that_has_begun_waits_for_room_elsewhere(node: FakeNode) -
 
 async def test_a_node_that_cannot_serve_a_watch_is_left(trio: list[FakeNode]) -> None:
     trio[0].always["watch"] = refuse(protocol.UNAVAILABLE)
-    async with client.connect(endpoints(trio)) as kv, kv.watch("") as watch:
+    async with aio.connect(endpoints(trio)) as kv, kv.watch("") as watch:
         await eventually(lambda: len(trio[0].received("watch")) >= 3, PATIENCE_S)
         for node in trio[1:]:
             node.point_to(node)
@@ -440,7 +440,7 @@ async def test_a_node_that_cannot_serve_a_watch_is_left(trio: list[FakeNode]) ->
 async def test_a_busy_node_is_asked_again_for_a_watch_and_not_left(node: FakeNode) -> None:
     """Everything else that is open on the connection would have to be asked for again."""
     node.plan["watch"].extend([refuse(protocol.OVERLOADED)] * 4)
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await kv.put("k", "v")
         assert (await watch.next(PATIENCE_S)).value == b"v"
     assert (len(node.received("watch")), node.accepted) == (5, 1)
@@ -448,7 +448,7 @@ async def test_a_busy_node_is_asked_again_for_a_watch_and_not_left(node: FakeNod
 
 async def test_a_node_that_stands_still_is_left_although_nobody_asks_it_anything(trio: list[FakeNode]) -> None:
     """R22: a paused node keeps its connections open, and a quiet watch would wait on it for ever."""
-    async with client.connect(endpoints(trio), timeout_s=0.9) as kv, kv.watch("") as watch:
+    async with aio.connect(endpoints(trio), timeout_s=0.9) as kv, kv.watch("") as watch:
         await eventually(lambda: trio[0].received("watch"), PATIENCE_S)
         trio[0].always["sync"] = hold
         for node in trio[1:]:
@@ -460,7 +460,7 @@ async def test_a_node_that_stands_still_is_left_although_nobody_asks_it_anything
 
 async def test_a_node_that_is_cut_off_from_the_others_is_left(trio: list[FakeNode]) -> None:
     """P20: its marks of progress grow old, and it can prove nothing."""
-    async with client.connect(endpoints(trio)) as kv, kv.watch("") as watch:
+    async with aio.connect(endpoints(trio)) as kv, kv.watch("") as watch:
         await eventually(lambda: trio[0].received("watch"), PATIENCE_S)
         trio[0].always["sync"] = refuse(protocol.UNAVAILABLE)
         for node in trio[1:]:
@@ -476,7 +476,7 @@ async def test_a_node_that_is_cut_off_from_the_others_is_left(trio: list[FakeNod
 
 
 async def test_a_quiet_watch_sends_no_sync_while_progress_marks_arrive(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await eventually(lambda: len(node.received("sync")) >= 3, PATIENCE_S)
         asked = len(node.received("sync"))
         for _ in range(10):
@@ -487,7 +487,7 @@ async def test_a_quiet_watch_sends_no_sync_while_progress_marks_arrive(node: Fak
 
 
 async def test_leaving_a_loop_ends_the_watch_and_its_keepalive(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "v")
         async for event in kv.watch("", revision=1):
             assert event.value == b"v"
@@ -498,7 +498,7 @@ async def test_leaving_a_loop_ends_the_watch_and_its_keepalive(node: FakeNode) -
 
 
 async def test_in_a_block_a_loop_may_be_left_and_entered_again(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv, kv.watch("", revision=1) as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("", revision=1) as watch:
         for value in (b"1", b"2"):
             await kv.put("k", value)
             async for event in watch:
@@ -510,20 +510,20 @@ async def test_in_a_block_a_loop_may_be_left_and_entered_again(node: FakeNode) -
 
 async def test_a_cancelled_reader_loses_nothing(node: FakeNode) -> None:
     """P39."""
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         read = []
         for number in range(20):
             reading = asyncio.ensure_future(watch.next())
             await asyncio.sleep(0)
             reading.cancel()
-            read += [one for one in await asyncio.gather(reading, return_exceptions=True) if type(one) is client.Event]
+            read += [one for one in await asyncio.gather(reading, return_exceptions=True) if type(one) is aio.Event]
             await kv.put("k", f"{number}")
         read += await take(watch, 20 - len(read))
         assert [event.revision for event in read] == list(range(1, 21))
 
 
 async def test_closing_a_watch_ends_the_wait_for_its_next_change(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         watch = kv.watch("")
         reading = asyncio.ensure_future(watch.next())
         await eventually(lambda: node.received("watch"), PATIENCE_S)
@@ -535,7 +535,7 @@ async def test_closing_a_watch_ends_the_wait_for_its_next_change(node: FakeNode)
 
 async def test_a_watch_that_is_closed_while_it_begins_leaves_nothing(node: FakeNode) -> None:
     node.plan["sync"].append(hold)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         watch = kv.watch("")
         reading = asyncio.ensure_future(watch.next())
         await eventually(lambda: node.held, PATIENCE_S)
@@ -549,7 +549,7 @@ async def test_a_watch_that_is_closed_while_it_begins_leaves_nothing(node: FakeN
 
 async def test_tasks_that_begin_a_watch_together_read_the_same_one(node: FakeNode) -> None:
     node.plan["sync"].extend([hold, hold])
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         watch = kv.watch("")
         reading = [asyncio.ensure_future(watch.next(PATIENCE_S)) for _ in range(2)]
         await eventually(lambda: len(node.held) == 2, PATIENCE_S)
@@ -564,7 +564,7 @@ async def test_tasks_that_begin_a_watch_together_read_the_same_one(node: FakeNod
 
 async def test_tasks_that_read_a_watch_together_share_its_revisions(node: FakeNode) -> None:
     """P29: each change is told to one of them, also when each revision has several."""
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         reading = [asyncio.ensure_future(watch.next(PATIENCE_S)) for _ in range(4)]
         await kv.put_many({"a": "1", "b": "1"})
         await kv.put_many({"a": "2", "b": "2"})
@@ -573,7 +573,7 @@ async def test_tasks_that_read_a_watch_together_share_its_revisions(node: FakeNo
 
 
 async def test_closing_the_client_ends_its_watches(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         watch = kv.watch("")
         await watch.__aenter__()
         reading = asyncio.ensure_future(watch.next())
@@ -588,13 +588,13 @@ async def test_closing_the_client_ends_its_watches(node: FakeNode) -> None:
 
 async def test_a_watch_needs_a_node_to_begin(node: FakeNode) -> None:
     node.always["sync"] = refuse(protocol.UNAVAILABLE)
-    async with client.connect(node.endpoint, timeout_s=0.5) as kv:
+    async with aio.connect(node.endpoint, timeout_s=0.5) as kv:
         with pytest.raises(Unavailable):
             await kv.watch("").__aenter__()
 
 
 async def test_mistakes_are_told(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         with pytest.raises(BadRequest, match="a watch takes only one"):
             kv.watch("p", key="k")
         with pytest.raises(BadRequest, match="a watch takes only one"):
@@ -606,7 +606,7 @@ async def test_mistakes_are_told(node: FakeNode) -> None:
 
 
 async def test_hundreds_of_watches_share_one_connection(node: FakeNode) -> None:
-    async with client.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
+    async with aio.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
         watches = [kv.watch(key=f"k{number}", revision=1) for number in range(300)]
         reading = [asyncio.ensure_future(watch.next(PATIENCE_S)) for watch in watches]
         await eventually(lambda: len(node.received("watch")) == 300, PATIENCE_S)
@@ -631,7 +631,7 @@ async def test_progress_is_noted_for_all_watches_without_visiting_them(
         visited.append(told.last)
         take(self, told)
 
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         watches = [kv.watch(key=f"{number}") for number in range(20)]
         for watch in watches:
             await watch.__aenter__()
@@ -652,7 +652,7 @@ async def test_progress_is_noted_for_all_watches_without_visiting_them(
 async def test_no_more_watches_are_asked_for_at_once_than_a_node_takes(node: FakeNode) -> None:
     """It refuses the others, and asking again and again makes thousands of them slow to begin."""
     node.always["watch"] = hold
-    async with client.connect(node.endpoint, max_in_flight=4) as kv:
+    async with aio.connect(node.endpoint, max_in_flight=4) as kv:
         watches = [kv.watch(key=f"{number}") for number in range(20)]
         entering = asyncio.gather(*(watch.__aenter__() for watch in watches))
         while len(node.received("watch")) < 20:
@@ -668,7 +668,7 @@ async def test_no_more_watches_are_asked_for_at_once_than_a_node_takes(node: Fak
 async def test_history_too_short_for_a_reader_is_told(node: FakeNode) -> None:
     node.store = FakeStore(KvLimits(history_events_max=16))
     node.store.on_applied.append(node.feed)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         for number in range(100):
             await kv.put("k", f"{number}")
         with pytest.raises(Compacted):
@@ -677,14 +677,14 @@ async def test_history_too_short_for_a_reader_is_told(node: FakeNode) -> None:
 
 async def test_an_unknown_status_ends_a_watch_for_a_while_only(node: FakeNode) -> None:
     node.plan["watch"].append(raw(77, "news of tomorrow", 0))
-    async with client.connect(node.endpoint) as kv, kv.watch("") as watch:
+    async with aio.connect(node.endpoint) as kv, kv.watch("") as watch:
         await kv.put("k", "v")
         assert (await watch.next(PATIENCE_S)).value == b"v"
 
 
 async def test_a_write_after_a_silence_does_not_wait_for_the_watches_of_its_client(node: FakeNode) -> None:
     """A node answers a sync only after all earlier events, which takes many seconds behind a huge delete."""
-    async with client.connect(node.endpoint) as kv, kv.watch("other"):
+    async with aio.connect(node.endpoint) as kv, kv.watch("other"):
         await kv.put("k", "1")
         node.always["sync"] = hold
         suspend(2 * SILENT_S_MAX)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from paxoskv.kv.validation import FEATURES
 from paxoskv.net.frames import frame
-from paxoskv.net.peer_handshake import PEER_MAGIC, Hello, Incarnation
+from paxoskv.net.peers.handshake import PEER_MAGIC, Hello, Incarnation
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import Wire, wire
 from tests.security import PLAIN, Security

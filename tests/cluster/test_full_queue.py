@@ -8,7 +8,7 @@ from itertools import count
 import pytest
 
 from paxoskv import Queue, QuotaExceeded, ops, testing
-from paxoskv.client.recipes import clock_periods
+from paxoskv.recipes.base import clock_periods
 from tests.support import eventually
 
 pytestmark = pytest.mark.cluster

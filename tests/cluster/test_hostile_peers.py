@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 
 from paxoskv.kv import commands
-from paxoskv.net import paxos_codec, protocol
+from paxoskv.net import protocol
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, frame
-from paxoskv.net.peer_handshake import PEER_MAGIC, PEER_PROTOCOL, Hello, encode_refusal
+from paxoskv.net.peers import paxos_codec
+from paxoskv.net.peers.handshake import PEER_MAGIC, PEER_PROTOCOL, Hello, encode_refusal
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.messages import (
     Accept,

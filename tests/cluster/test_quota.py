@@ -8,7 +8,7 @@ from subprocess import PIPE
 import pytest
 
 from paxoskv import QuotaExceeded
-from paxoskv.client.admin import cluster_status, diagnosis, quota_usage
+from paxoskv.diagnosis import problems, quota, survey
 from paxoskv.node.runtime.exits import OUT_OF_MEMORY
 from tests.cluster.clusters import Cluster
 from tests.security import with_tls_in_long_runs
@@ -39,8 +39,8 @@ async def test_the_smallest_quota_applies_while_its_node_is_down_and_a_larger_st
         async with cluster.connect() as new:
             with pytest.raises(QuotaExceeded, match=r"1\.0 MB that node 3 sets"):
                 await new.put("new", "")
-            seen = await cluster_status.ask_all([cluster[1].endpoint], 60)
-            assert diagnosis.verdict(seen, diagnosis.problems(seen)) == "The store is full"
+            seen = await survey.ask_all([cluster[1].endpoint], 60)
+            assert problems.verdict(seen, problems.problems(seen)) == "The store is full"
             await new.delete_range("k")
             await new.put("new", "")
 
@@ -74,7 +74,7 @@ async def test_a_quota_that_is_set_is_bounded_by_the_memory_of_a_voter_even_whil
         command = await asyncio.create_subprocess_exec(sys.executable, "-m", "paxoskv", *words, stdout=PIPE)
         said, _ = await command.communicate()
         assert said == b"quota_bytes is now 50,000,000, but 25,600,000 applies until the voters have more memory\n"
-        [problem] = quota_usage.problems(await cluster_status.ask_all([cluster[1].endpoint], 60))
+        [problem] = quota.problems(await survey.ask_all([cluster[1].endpoint], 60))
         assert problem.what == "The quota of 50.0 MB is more than the memory of node 3 holds"
         for node in cluster:
             await node.stop()

@@ -23,7 +23,7 @@ from paxoskv import (
     Semaphore,
     testing,
 )
-from paxoskv.client.recipes.locks import Holding
+from paxoskv.recipes.locks import Holding
 from tests.cluster.holder import KEY, Holder
 from tests.support import eventually
 

@@ -12,12 +12,12 @@ import pytest
 import paxoskv
 from paxoskv import BadRequest, LeaseLost, PermissionDenied, ops, sync, testing
 from paxoskv.client.admin import users
-from paxoskv.client.recipes import rivals
 from paxoskv.compat import redis
 from paxoskv.kv import permissions
 from paxoskv.launcher.process import THIS
 from paxoskv.net.passwords import make_verifier
 from paxoskv.node.access.audit import Audit
+from paxoskv.recipes.base import rivals
 from scripts.upgrade import COMMITS
 from tests.cluster.clusters import Cluster
 from tests.released.history import earlier_release
@@ -104,7 +104,7 @@ def test_a_narrow_role_is_refused_by_another_class_and_refuses_it(endpoints, adm
             assert_refused_without_a_key(admin, sync.Lock(kv, "n"))
         with sync.Lock(kv, "n", ttl_s=600):
             assert_refused_without_a_key(admin, CLASSES[rival](admin))
-    assert not [record for record in caplog.records if record.name.startswith("paxoskv.client")]
+    assert not [record for record in caplog.records if record.name.startswith(("paxoskv.client", "paxoskv.recipes"))]
 
 
 @pytest.mark.parametrize("user", ["line", "recipes", "prefix"])

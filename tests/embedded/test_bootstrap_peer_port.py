@@ -11,9 +11,9 @@ from paxoskv.embedded.control import to_options
 from paxoskv.embedded.found_or_join import Outcome
 from paxoskv.kv.members import VOTER
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.founding_messages import Question
 from paxoskv.net.frames import frame
-from paxoskv.net.peer_handshake import Hello, RosterSnapshot
+from paxoskv.net.peers.founding_messages import Question
+from paxoskv.net.peers.handshake import Hello, RosterSnapshot
 from paxoskv.node.settings import parse_address
 from paxoskv.storage.errors import DiskFull
 from tests.certificates import Certificates

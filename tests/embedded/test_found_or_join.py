@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.embedded.found_or_join import FOUNDER, Founding, Outcome
-from paxoskv.net.founding_messages import FOUNDING, Answer, Question, decode_answer, decode_question
-from paxoskv.net.peer_handshake import PEER_MAGIC, Refused
+from paxoskv.net.peers.founding_messages import FOUNDING, Answer, Question, decode_answer, decode_question
+from paxoskv.net.peers.handshake import PEER_MAGIC, Refused
 from paxoskv.net.protocol import ProtocolError, encode
 
 LOST = Answer(problem="no answer")

@@ -9,7 +9,7 @@ import pytest
 
 import paxoskv
 from paxoskv import LeaseLost, Lock
-from paxoskv.client.transport import leases_in_use
+from paxoskv.client.renewal import leases_in_use
 from tests.embedded.conftest import PATIENCE_S, SECRET, serve
 from tests.support import eventually
 

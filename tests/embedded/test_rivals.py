@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 import paxoskv
-from paxoskv.client.admin import cluster_status, diagnosis
+from paxoskv.diagnosis import problems as diagnosis, survey
 from tests.embedded.conftest import PATIENCE_S
 from tests.nodes import Running, config_in, running
 from tests.support import eventually
@@ -54,7 +54,7 @@ async def test_a_copy_that_lists_no_former_peer_raises(tmp_path, members):
 
 async def test_doctor_finds_an_ordinary_node_of_another_cluster_at_the_address_of_a_member(tmp_path, ports):
     async def found(node):
-        problems = diagnosis.problems(await cluster_status.ask([node.config.listen_client], PATIENCE_S))
+        problems = diagnosis.problems(await survey.ask([node.config.listen_client], PATIENCE_S))
         return any(" reports: " in one.what and "cluster" in one.what for one in problems)
 
     stray, real = config_in(tmp_path / "stray", ports), config_in(tmp_path / "real", ports)

@@ -23,7 +23,7 @@ from paxoskv.embedded import (
 )
 from paxoskv.embedded.control import Greeting, to_options
 from paxoskv.embedded.found_or_join import Founding
-from paxoskv.net.founding_messages import Question
+from paxoskv.net.peers.founding_messages import Question
 from paxoskv.net.wire_error_strings import OTHER_TOKEN
 from paxoskv.node.members import waits
 from paxoskv.node.members.waits import Reminder, State, Unready

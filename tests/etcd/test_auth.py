@@ -9,7 +9,7 @@ import paxoskv
 from paxoskv.etcd import client, messages as m, methods
 from paxoskv.etcd.api import ROUTES
 from paxoskv.etcd.call_context import Context
-from paxoskv.node.read_executor import Reading
+from paxoskv.node.reads.executor import Reading
 from tests.certificates import Certificates
 from tests.etcd.conftest import Etcd, dial, enable, error_of
 from tests.web.nodes import running

@@ -14,7 +14,7 @@ from paxoskv.internal.time_budget import SLICE_S
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state.range_queries import Query, select
 from paxoskv.kv.state.store import Store
-from paxoskv.node import read_executor, read_view
+from paxoskv.node.reads import executor, view
 from paxoskv.node.settings import parse_address
 from tests.etcd.conftest import error_of
 from tests.node.lab import Lab
@@ -48,15 +48,15 @@ async def paused(etcd, monkeypatch):
             yield None
         yield from select(store, query, totals)
 
-    monkeypatch.setattr(read_view, "select", pausing)
-    monkeypatch.setattr(read_executor, "LARGE_KEYS", 1)
+    monkeypatch.setattr(view, "select", pausing)
+    monkeypatch.setattr(executor, "LARGE_KEYS", 1)
     await asyncio.gather(etcd.put(b"a"), etcd.put(b"b"))
     return queries
 
 
 async def test_a_small_read_passes_large_ones(etcd, paused):
-    large = asyncio.gather(*(etcd.keys() for _ in range(read_executor.READINGS_MAX)))
-    await eventually(lambda: len(paused) == read_executor.READINGS_MAX, 20)
+    large = asyncio.gather(*(etcd.keys() for _ in range(executor.READINGS_MAX)))
+    await eventually(lambda: len(paused) == executor.READINGS_MAX, 20)
     assert await asyncio.wait_for(etcd.keys(b"a", b"b"), 20) == [b"a"]
     paused.clear()
     await large
@@ -120,7 +120,7 @@ async def test_a_long_read_shares_the_time_for_scans_and_a_short_one_does_not_wa
     lab = Lab()
     owner = SimpleNamespace(source=SimpleNamespace(machine=None, backlog=None), scheduler=lab.scheduler)
     lab.scheduler.scans.spend(SLICE_S)
-    short, long = (asyncio.create_task(read_executor.Reading(owner, None, None).spend(keys)) for keys in (10, 3_000))
+    short, long = (asyncio.create_task(executor.Reading(owner, None, None).spend(keys)) for keys in (10, 3_000))
     await short
     assert not long.done()
     lab.end_turn()

@@ -77,7 +77,7 @@ async def test_renewals_stop_when_too_many_responses_are_unread(monkeypatch):
 async def test_long_lists_of_leases_and_of_their_keys_wait_for_memory_and_are_complete(monkeypatch):
     """H5."""
     monkeypatch.setattr(leases, "_PAGE", 2)
-    monkeypatch.setattr("paxoskv.node.read_view.PAGE_KEYS_MAX", 2)
+    monkeypatch.setattr("paxoskv.node.reads.view.PAGE_KEYS_MAX", 2)
     node = await ready()
     ids, keys = [await node.grant() for _ in range(5)], [b"a", b"b", b"c"]
     await node.put(*keys, lease=ids[0])

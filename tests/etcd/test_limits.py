@@ -9,7 +9,7 @@ from paxoskv.etcd import messages as m, ranges
 from paxoskv.etcd.methods import RANGE, TXN
 from paxoskv.kv.state import range_queries
 from paxoskv.kv.state.store import Store
-from paxoskv.node import read_view
+from paxoskv.node.reads import view
 from tests.etcd.conftest import error_of
 from tests.support import eventually
 
@@ -93,7 +93,7 @@ async def test_each_delete_of_a_transaction_returns_its_own_keys_however_large(e
 
 @pytest.mark.parametrize(("start", "version", "holds"), [(b"0", 1, False), (b"1", 1, True), (b"7", 1, False)])
 async def test_compares_of_many_keys_are_evaluated_in_pages(etcd, kv, monkeypatch, start, version, holds):
-    monkeypatch.setattr(read_view, "PAGE_KEYS_MAX", -1)
+    monkeypatch.setattr(view, "PAGE_KEYS_MAX", -1)
     monkeypatch.setattr(range_queries, "PAGE_KEYS_MAX", 3)
     await kv.put_all(dict.fromkeys(KEYS, ""))
     await kv.put("09", "")

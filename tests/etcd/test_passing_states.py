@@ -12,10 +12,10 @@ from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.replies import DENIED
 from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol
-from paxoskv.node import read_view
 from paxoskv.node.api import WriteResult
 from paxoskv.node.keys.watches import Watches
-from paxoskv.node.read_executor import Reading
+from paxoskv.node.reads import view
+from paxoskv.node.reads.executor import Reading
 from paxoskv.node.replication.engine import LOADING
 from paxoskv.node.request_types import Caller, Refusal, ShortCall
 from tests.etcd.conftest import error_of
@@ -185,8 +185,8 @@ async def test_a_list_goes_on_at_a_forgotten_revision_unless_its_keys_have_chang
 
 async def test_the_pages_of_a_list_at_a_forgotten_revision_share_one_search(backend, etcd, config, monkeypatch):
     searched = []
-    monkeypatch.setattr(read_view, "STEP_KEYS_MAX", 1)
-    monkeypatch.setattr(read_view, "GapSearch", lambda *search: searched.append(search) or GapSearch(*search))
+    monkeypatch.setattr(view, "STEP_KEYS_MAX", 1)
+    monkeypatch.setattr(view, "GapSearch", lambda *search: searched.append(search) or GapSearch(*search))
     for key in (b"b", b"c", b"d"):
         listed = await etcd.put(key)
     for key in (b"a", b"e", b"other"):
@@ -206,9 +206,7 @@ async def test_a_list_gets_no_older_keys_when_a_longer_history_is_loaded_meanwhi
         last = await etcd.put(key)
     longer = restored(backend.node.state.snapshot(), config.kv_limits)
     forget_history(backend, config, monkeypatch)
-    monkeypatch.setattr(
-        read_view, "GapSearch", lambda machine, *keys: machine.adopt(longer) or GapSearch(machine, *keys)
-    )
+    monkeypatch.setattr(view, "GapSearch", lambda machine, *keys: machine.adopt(longer) or GapSearch(machine, *keys))
     assert "compacted" in await error_of(etcd.keys(b"a", b"c", revision=last - 2))
 
 

@@ -14,7 +14,7 @@ from paxoskv.grpc.protobuf import decode
 from paxoskv.kv import permissions
 from paxoskv.kv.history.recent_changes import Compacted
 from paxoskv.net import protocol
-from paxoskv.node import read_view
+from paxoskv.node.reads import view
 from tests.etcd.direct import Call, delete, get, nested, put, ready
 from tests.node.live import BUDGET_BYTES, idle
 from tests.virtual_time import on_virtual_time
@@ -159,8 +159,8 @@ async def test_a_compaction_has_to_be_newer_than_the_last_one_and_not_in_the_fut
 @on_virtual_time
 async def test_a_read_that_loses_its_revision_is_repeated_unless_its_client_named_it(monkeypatch):
     node = await filled()
-    monkeypatch.setattr(read_view, "select", Mock(side_effect=Compacted(3, 4)))
-    monkeypatch.setattr(read_view, "PAGE_KEYS_MAX", 0)
+    monkeypatch.setattr(view, "select", Mock(side_effect=Compacted(3, 4)))
+    monkeypatch.setattr(view, "PAGE_KEYS_MAX", 0)
     again = "UNAVAILABLE paxoskv: the history was compacted during the read: try again"
     assert await node(RANGE, b"a", b"z") == await node(TXN, [m.Compare(key=b"a", range_end=b"z")]) == again
     assert (await node(RANGE, b"a", b"z", revision=3)).startswith("OUT_OF_RANGE")
@@ -171,7 +171,7 @@ async def test_a_delete_whose_records_are_lost_says_that_it_was_applied(monkeypa
     """P25: with any other error, its client would think that the keys are still there."""
     node = await ready()
     await node.put(b"a", b"b", b"c", value=bytes(900_000))
-    monkeypatch.setattr(read_view, "select", Mock(side_effect=Compacted(3, 4)))
+    monkeypatch.setattr(view, "select", Mock(side_effect=Compacted(3, 4)))
     assert (await node(DELETE_RANGE, b"a", b"z", True)).startswith("UNKNOWN paxoskv: the keys were deleted, but")
     assert (node.machine.keys, node.backlog.used_bytes) == (0, 0)
 

@@ -9,7 +9,7 @@ from paxoskv import Election, Lock, PeriodicJob, RWLock, Semaphore
 from paxoskv.client.arguments import Interval
 from paxoskv.errors import BadRequest
 from paxoskv.etcd import methods
-from paxoskv.kv.wait_queues import KINDS
+from paxoskv.kv.recipe_keys.wait_queues import KINDS
 from paxoskv.net import protocol
 from tests.support import eventually
 

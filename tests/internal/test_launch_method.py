@@ -7,11 +7,11 @@ import subprocess
 import pytest
 
 import paxoskv
-from paxoskv.client.admin import diagnosis
-from paxoskv.client.admin.cluster_status import Survey, ask
+from paxoskv.diagnosis import problems
+from paxoskv.diagnosis.survey import Survey, ask
 from paxoskv.internal import launch_method
 from paxoskv.launcher.process import THIS
-from tests.client.admin.worlds import DEAD, WELL, World, endpoint
+from tests.diagnosis.worlds import DEAD, WELL, World, endpoint
 
 LOCAL = {"started_by": "cluster", "cluster_dir": "/my data"}
 
@@ -20,7 +20,7 @@ def advised(third_state, first, second):
     """Return the commands in the first remedy. first, second: further fields in the status of nodes 1 and 2."""
     world = World({1: WELL, 2: WELL, 3: third_state})
     rows = [{**world.answer(endpoint(node)), "node": node, **more} for node, more in enumerate((first, second, {}), 1)]
-    return re.findall("`(.+?)`", diagnosis.problems(Survey(tuple(rows)))[0].remedy)
+    return re.findall("`(.+?)`", problems.problems(Survey(tuple(rows)))[0].remedy)
 
 
 @pytest.mark.parametrize(

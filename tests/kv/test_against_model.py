@@ -9,9 +9,10 @@ from random import Random
 import pytest
 
 from paxoskv.internal.msgpack_encoder import pack
-from paxoskv.kv import commands, digest, operations as ops, permissions, replies, wait_queues
+from paxoskv.kv import commands, digest, operations as ops, permissions, replies
 from paxoskv.kv.history.recent_changes import Compacted
 from paxoskv.kv.key_records import DEADLINE, is_deadline
+from paxoskv.kv.recipe_keys import wait_queues
 from paxoskv.kv.state.leases import LeaseView
 from paxoskv.kv.state.range_queries import Query, Shape, select
 from paxoskv.kv.state_machine import Machine

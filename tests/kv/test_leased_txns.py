@@ -8,11 +8,12 @@ from random import Random
 import pytest
 
 from paxoskv.internal.msgpack_encoder import pack
-from paxoskv.kv import commands, operations as ops, permissions, replies, wait_queues
+from paxoskv.kv import commands, operations as ops, permissions, replies
 from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.commands import ACQUIRE, RELEASE, BadCommand
 from paxoskv.kv.estimates.memory_growth import is_essential
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.recipe_keys import wait_queues
 from paxoskv.kv.snapshots.snapshot import SnapshotKind, Verification
 from paxoskv.kv.validation import admit
 from tests.kv.driver import Driver, restored

@@ -10,7 +10,7 @@ import msgpack
 import pytest
 from hypothesis import given, settings, strategies as st
 
-from paxoskv import client, sync
+from paxoskv import aio, sync
 from paxoskv.cli.data.txn.operation_fields import OPERATIONS as FORMS
 from paxoskv.client import ops as client_ops
 from paxoskv.kv import commands, operations as ops
@@ -71,7 +71,7 @@ def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cl
         "paxoskv/kv/apply/execution.py": [one.name for one in steps if one.op not in execution._OPERATIONS],
         "the simulator's model_operations.py": [one.name for one in steps if one.op not in model_operations.OPERATIONS],
         "paxoskv/client/ops.py": [name for name in calls if not hasattr(client_ops, name)],
-        "paxoskv/client/calls/": [name for name in calls if not hasattr(client.Store, name)],
+        "paxoskv/client/calls/": [name for name in calls if not hasattr(aio.Store, name)],
         "paxoskv/sync/store.py": [name for name in calls if not hasattr(sync.Store, name)],
         "paxoskv/cli/data/txn/operation_fields.py": [name for name in calls if "_" not in name and name not in FORMS],
         "docs/api.md": [name for name in calls if f"{name}(" not in API_PAGE.read_text(encoding="utf-8")],

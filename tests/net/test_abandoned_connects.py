@@ -12,9 +12,9 @@ from paxoskv.client.arguments import Endpoint
 from paxoskv.client.transport.connection import Listener, dial
 from paxoskv.grpc import client as grpc, http2
 from paxoskv.net.dialling import Dialler, hand_over
-from paxoskv.net.one_shot_request import exchange
-from paxoskv.net.peer_handshake import Hello
-from paxoskv.net.peer_link import PeerLink
+from paxoskv.net.peers.handshake import Hello
+from paxoskv.net.peers.link import PeerLink
+from paxoskv.net.peers.one_shot_request import exchange
 from paxoskv.net.stream import FrameStream
 from tests.support import LOOPBACK, eventually
 

@@ -8,8 +8,8 @@ from paxoskv.kv import commands, operations as ops, permissions as rights
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.replies import APPLIED
 from paxoskv.net import protocol
-from paxoskv.node.read_executor import Reading
-from paxoskv.node.read_view import View
+from paxoskv.node.reads.executor import Reading
+from paxoskv.node.reads.view import View
 from paxoskv.node.request_types import Caller, result_of
 from tests.node.lab import Answers, Lab, do, serve
 

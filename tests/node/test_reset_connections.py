@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import pytest
 
-from paxoskv import client
+from paxoskv import aio
 from paxoskv.grpc.http2 import PREFACE
 from paxoskv.node.settings import parse_address
 from paxoskv.web.server import http_port
@@ -113,7 +113,7 @@ def test_a_node_and_its_client_outlive_resets_on_every_port(loop, security, tmp_
             # A reset just after dialling, or just before aiohttp takes over, cannot be timed. So all options fail now.
             macos.is_dead = is_connected
             assert await probe(http, context) == b"HTTP/1.1 200 OK\r\n"
-            async with client.connect(config.listen_client, ssl=context, timeout_s=PATIENCE_S) as kv:
+            async with aio.connect(config.listen_client, ssl=context, timeout_s=PATIENCE_S) as kv:
                 await kv.put("k", "v")
                 assert (await kv.get("k")).value == b"v"
 

@@ -11,11 +11,11 @@ import pytest
 import paxoskv
 from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.cli.security.revocation import LIST_NAME, revoke
-from paxoskv.client.admin import diagnosis
-from paxoskv.client.admin.cluster_status import Survey, ask_one
+from paxoskv.diagnosis import problems
+from paxoskv.diagnosis.survey import Survey, ask_one
 from paxoskv.embedded.bootstrap_peer_port import FoundingPort
-from paxoskv.net.public_keys import key_in, to_pem
-from paxoskv.net.tls import KEY_IS_REVOKED, Files, client_side
+from paxoskv.net.tls.contexts import KEY_IS_REVOKED, Files, client_side
+from paxoskv.net.tls.public_keys import key_in, to_pem
 from paxoskv.node.peers.mesh import Mesh
 from paxoskv.node.process import joining
 from paxoskv.node.runtime.certificate_reload import Credentials
@@ -50,7 +50,7 @@ class Keys(Certificates):
 @pytest.fixture
 def keys(tmp_path, monkeypatch):
     monkeypatch.setattr(Credentials, "watch", partialmethod(Credentials.watch, 0.02))
-    monkeypatch.setattr("paxoskv.net.revoked_keys.CHECK_S", 0.02)
+    monkeypatch.setattr("paxoskv.net.tls.revoked_keys.CHECK_S", 0.02)
     return Keys(tmp_path)
 
 
@@ -137,7 +137,7 @@ async def test_a_peer_is_cut_off_in_both_directions_until_it_has_a_new_key(pair,
 
     async with Running(pair[0]), Running(pair[1]):
         await eventually(are_connected, PATIENCE_S)
-        found = diagnosis.problems(Survey(tuple([await keys.status(one) for one in pair])))
+        found = problems.problems(Survey(tuple([await keys.status(one) for one in pair])))
         assert "There is no list of revoked keys on node 2" in [one.what for one in found]
         keys.revoke("node-2")
         await logged("peer unreachable", peer=2, reason=f"TLS: {KEY_IS_REVOKED}")
@@ -148,7 +148,7 @@ async def test_a_peer_is_cut_off_in_both_directions_until_it_has_a_new_key(pair,
 
 async def test_a_revoked_peer_is_cut_off_while_it_mirrors_its_votes(pair, keys, logged, monkeypatch):
     """P83: neither connection carries a message of that peer any more."""
-    monkeypatch.setattr("paxoskv.net.peer_link.repeated_packets", lambda transport: 1)
+    monkeypatch.setattr("paxoskv.net.peers.link.repeated_packets", lambda transport: 1)
     monkeypatch.setattr("paxoskv.paxos.replica.Replica.waits_for_links", lambda replica: True)
     meshes = {}
     monkeypatch.setattr(

@@ -13,9 +13,8 @@ import pytest
 from click.testing import CliRunner
 
 import paxoskv
-from paxoskv import sync
-from paxoskv.client import recipes
-from paxoskv.client.recipes.job_decisions import VANISHED
+from paxoskv import recipes, sync
+from paxoskv.recipes.jobs.decisions import VANISHED
 from scripts.endurance import bad_work, judge
 from scripts.endurance.__main__ import main
 from scripts.endurance.bad_work import BAD_WORK, HOLDERS, finished_items

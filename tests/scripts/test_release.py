@@ -366,7 +366,7 @@ def test_a_suite_that_lacks_a_program_fails_only_in_a_release(options, code, tmp
 
 @pytest.mark.parametrize(("taken", "code"), [(97, 1), (98, 0)])
 def test_too_few_branches_fail(taken, code):
-    files = {"paxoskv/client/recipes/locks.py": {"summary": {"covered_branches": taken, "num_branches": 100}}}
+    files = {"paxoskv/recipes/locks.py": {"summary": {"covered_branches": taken, "num_branches": 100}}}
     result = CliRunner().invoke(branches.main, ["-"], input=json.dumps({"files": files}))
     assert (result.exit_code, result.stdout.splitlines()[1]) == (code, f"recipes: {taken} of 100 branches, {taken}.0%")
 

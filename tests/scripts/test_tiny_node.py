@@ -24,7 +24,7 @@ import click
 import msgpack
 import pytest
 
-from paxoskv.net import paxos_codec
+from paxoskv.net.peers import paxos_codec
 from paxoskv.paxos.ballot import Ballot, Vote
 from paxoskv.paxos.effects import Effects
 from paxoskv.paxos.messages import Accept, Accepted, CatchUp, Learn, Message, Prepare, Promise, Rejected

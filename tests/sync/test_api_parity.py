@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 import paxoskv
-from paxoskv import client as aio, sync
+from paxoskv import aio, sync
 from paxoskv.sync.facade import Attribute, without_asyncio
 from tests.client.fake import FakeNode
 from tests.support import PortLease

@@ -39,7 +39,7 @@ ALL = QUIET | HELD | UNFINISHED
 @pytest.fixture(autouse=True)
 def brief(monkeypatch: pytest.MonkeyPatch) -> None:
     """Closing waits until the task of a registration has ended its pause."""
-    monkeypatch.setattr("paxoskv.client.recipes.registration_keeper.RETRY_S", 0.0)
+    monkeypatch.setattr("paxoskv.recipes.registration_keeper.RETRY_S", 0.0)
 
 
 @pytest.fixture(params=["alone", "beside another client"])

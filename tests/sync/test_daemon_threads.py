@@ -13,7 +13,7 @@ from tests.client.fake import FakeNode
 START = """
 import asyncio, atexit, dataclasses, os, sys, threading, time
 from paxoskv import Unavailable, sync
-from paxoskv.client import process_hooks as host
+from paxoskv.client_process import hooks as host
 from paxoskv.sync import daemon_thread_exit as parking, facade
 
 parking.OVERDUE_S = 600  # A busy machine must not end the parking.

@@ -11,7 +11,7 @@ import asyncio, os, sys, threading, time
 from concurrent.futures import Future
 import paxoskv
 from paxoskv import sync
-from paxoskv.client import process_hooks
+from paxoskv.client_process import hooks as process_hooks
 
 def error_of(call):
     try:

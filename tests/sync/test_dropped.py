@@ -26,7 +26,7 @@ events = iter(kv.watch("k"))
 """
 ASYNCIO = """
 import asyncio, sys
-import paxoskv.client  # now, since asyncio tells when something takes long in its loop
+import paxoskv.aio  # now, since asyncio tells when something takes long in its loop
 
 async def main():
     global kv

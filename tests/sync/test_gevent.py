@@ -85,7 +85,7 @@ def test_greenlets_share_a_client_whose_loop_they_neither_see_nor_stop(node, kv,
 ENDED_GREENLET = """
 import sys, threading, time
 from paxoskv import sync
-from paxoskv.client.transport import lease_keepalive as keeper
+from paxoskv.client.renewal import keepalive as keeper
 
 keeper.RENEWALS_PER_TTL = 600
 kv = sync.connect(sys.argv[1], timeout_s=60)

@@ -10,7 +10,7 @@ import pytest
 START = """
 import os, signal, sys, threading, time
 from paxoskv import sync
-from paxoskv.client.transport import leases_in_use
+from paxoskv.client.renewal import leases_in_use
 
 leases_in_use.GIVE_UP_S = 60  # A busy machine must not leave a lease to expire.
 kv, leads = sync.connect(sys.argv[1], timeout_s=60).open(), threading.Event()

@@ -14,7 +14,7 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 from paxoskv import Unavailable, sync
-from paxoskv.client import process_hooks
+from paxoskv.client_process import hooks
 
 TRACES = """
 import asyncio, random, signal
@@ -114,7 +114,7 @@ def test_calls_work_if_asyncio_renames_a_private_name(node, tmp_path, name):
 
 
 def test_a_forked_child_does_not_wake_the_loop_of_its_parent():
-    with closing(process_hooks.GuestLoop()) as loop:
+    with closing(hooks.GuestLoop()) as loop:
         loop.pid += 1
         loop.call_soon_threadsafe(list)
         with pytest.raises(BlockingIOError):

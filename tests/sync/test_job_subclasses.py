@@ -10,8 +10,8 @@ import pytest
 
 import paxoskv
 from paxoskv import sync
-from paxoskv.client.recipes import periodic_job
-from paxoskv.client.recipes.work import through_run
+from paxoskv.recipes.base.work import through_run
+from paxoskv.recipes.jobs import periodic_job
 
 OPTIONS = {"cron": "@yearly", "ttl_s": 60, "retry_delay_s": 0.01}
 NO_LOCK = "ended without taking the job's lock"

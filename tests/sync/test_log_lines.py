@@ -86,7 +86,7 @@ def test_a_program_that_exits_at_a_loss_still_logs_it_and_the_exit_is_no_loss(no
 
 FORK = """
 import os, sys, paxoskv
-from paxoskv.client.recipes import locks
+from paxoskv.recipes import locks
 locks.SELF_WAIT_S = 0.01
 kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
 with paxoskv.sync.Lock(kv, "name", ttl_s=600):

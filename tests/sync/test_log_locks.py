@@ -14,9 +14,9 @@ pytestmark = pytest.mark.parametrize("library", ["gevent", "eventlet"])
 
 PROGRAM = """
 import logging.config, os, sys, threading, time, paxoskv
-from paxoskv.client.safe_logging import _shared, share_log_locks
-from paxoskv.client.safe_logging import Log
-from paxoskv.client.native_threads import start_real_thread
+from paxoskv.client_process.safe_logging import _shared, share_log_locks
+from paxoskv.client_process.safe_logging import Log
+from paxoskv.client_process.native_threads import start_real_thread
 
 green = sys.modules[sys.argv[2]]
 halves = []
@@ -246,7 +246,7 @@ def test_handlers_with_a_condition_or_a_lock_of_their_own_go_on_working(library)
 
 FAILING = """
 import asyncio
-from paxoskv.client.native_threads import in_thread
+from paxoskv.client_process.native_threads import in_thread
 
 def work():
     Log("app").warning("record")

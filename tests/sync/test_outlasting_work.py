@@ -1,4 +1,4 @@
-"""Work that outlasts its client, with real threads and exits. `tests/client/recipes` has the rules for each recipe."""
+"""Work that outlasts its client, with real threads and exits. `tests/recipes` has the rules for each recipe."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from paxoskv import LeaseLost, Unavailable, sync
-from paxoskv.client.transport import leases_in_use
+from paxoskv.client.renewal import leases_in_use
 from tests.support import wait_for
 
 
@@ -54,7 +54,7 @@ START = """
 import asyncio, os, sys, threading
 import paxoskv
 from paxoskv import sync
-from paxoskv.client.transport import leases_in_use
+from paxoskv.client.renewal import leases_in_use
 
 leases_in_use.GIVE_UP_S = 60  # A busy machine must not leave a lease to expire.
 endpoint, works = sys.argv[1].replace("127.0.0.1", "localhost"), threading.Event()

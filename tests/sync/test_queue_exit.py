@@ -36,7 +36,7 @@ asyncio.run(main())
 """
 BESIDE = """
 threading.Thread(target=other.run_forever, args=[work]).start()
-while not paxoskv.client.process_hooks._AWAITING_SIGTERM:
+while not paxoskv.client_process.hooks._AWAITING_SIGTERM:
     time.sleep(0.01)
 queue.run_forever(work)
 """

@@ -14,8 +14,8 @@ import uvloop
 
 import paxoskv
 from paxoskv import sync
-from paxoskv.client.caller_identity import THREADS_INHERIT, present_holder
-from paxoskv.client.native_threads import in_thread
+from paxoskv.client_process.caller_identity import THREADS_INHERIT, present_holder
+from paxoskv.client_process.native_threads import in_thread
 from paxoskv.errors import NotHeld
 
 

@@ -9,7 +9,7 @@ from collections import UserDict
 import pytest
 
 from paxoskv import ops, sync
-from paxoskv.client.native_threads import user_code
+from paxoskv.client_process.native_threads import user_code
 
 
 class Noting:

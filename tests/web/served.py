@@ -8,8 +8,8 @@ from typing import NamedTuple
 import aiohttp
 import msgspec
 
-from paxoskv.net.tls_handshake_throttle import _NEVER_S
-from paxoskv.net.tls_write_buffering import TlsTransport
+from paxoskv.net.tls.handshake_throttle import _NEVER_S
+from paxoskv.net.tls.write_buffering import TlsTransport
 from paxoskv.web.allowed_hosts import AllowedHosts
 from paxoskv.web.entry_encoding import to_id
 from paxoskv.web.http1 import Http1

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.diagnosis.survey import Survey
 from paxoskv.web import cluster_overview
 from paxoskv.web.cluster_overview import FRESH_S, Members, _duration, overview
-from tests.client.admin.rows import answering, gone
+from tests.diagnosis.rows import answering, gone
 from tests.virtual_time import on_virtual_time
 
 

@@ -10,7 +10,7 @@ import time
 import pytest
 
 import paxoskv
-from paxoskv.kv import backup_job
+from paxoskv.kv.recipe_keys import backup_job
 from tests.web.browser import CHROMIUM
 from tests.web.conftest import Stage
 

@@ -7,8 +7,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from paxoskv.client.admin.cluster_status import Survey
-from paxoskv.kv import commands, job_runs, operations as ops, permissions as rights, replies
+from paxoskv.diagnosis.survey import Survey
+from paxoskv.kv import commands, operations as ops, permissions as rights, replies
+from paxoskv.kv.recipe_keys import job_runs
 from paxoskv.net import passwords, protocol
 from paxoskv.net.passwords import SECRET_CHARS_MAX
 from paxoskv.node.api import WriteResult
@@ -16,7 +17,7 @@ from paxoskv.node.request_types import Refusal
 from paxoskv.web import history, key_edits, lock_and_lease_lists, page, read_requests
 from paxoskv.web.entry_encoding import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id
 from paxoskv.web.logins import LEASE_MS
-from tests.client.admin.rows import answering
+from tests.diagnosis.rows import answering
 from tests.node.live import BOTH, BUDGET_BYTES, idle
 from tests.security import also_with_tls
 from tests.virtual_time import NOW, on_virtual_time
@@ -361,7 +362,7 @@ async def test_a_line_shows_a_bounded_number_of_holders_and_of_waiters(monkeypat
 
 @on_virtual_time
 async def test_each_time_on_the_page_is_that_of_its_own_event(monkeypatch):
-    monkeypatch.setattr("paxoskv.node.read_view.View.time_s", lambda view, revision, now_s: 10 * revision)
+    monkeypatch.setattr("paxoskv.node.reads.view.View.time_s", lambda view, revision, now_s: 10 * revision)
     run = b'{"started_s":7,"duration_s":8,"host":"h","pid":9,"error":"","schedule":"","due_s":6}'
     async with port() as served:
         await served.node.put(b"k", b"n/.lock/1", b"n/.lock/2", b"k")

@@ -39,7 +39,7 @@ def say(config, capfd):
 
 @pytest.fixture
 async def node(config, monkeypatch):
-    monkeypatch.setattr("paxoskv.node.queue_lookup.QUEUES", 1)
+    monkeypatch.setattr("paxoskv.node.reads.queue_lookup.QUEUES", 1)
     async with running(config) as visitor, paxoskv.connect(config.listen_client, timeout_s=60) as kv:
         yield kv, visitor
 
@@ -143,8 +143,8 @@ async def test_doctor_names_the_queues_in_trouble_and_the_page_and_metrics_count
         return found["verdict"], notes, [one["what"] for one in page["queue_problems"]], dict(counts)
 
     kv, visitor = node
-    monkeypatch.setattr("paxoskv.client.admin.diagnosis.problems", lambda _: [])  # A busy machine can cause a problem.
-    monkeypatch.setattr("paxoskv.kv.queue_reports.OVERDUE_S", -1.0)
+    monkeypatch.setattr("paxoskv.diagnosis.problems.problems", lambda _: [])  # A busy machine can cause a problem.
+    monkeypatch.setattr("paxoskv.kv.recipe_keys.queue_reports.OVERDUE_S", -1.0)
     await paxoskv.Queue(kv, "backlog").put("")
     await paxoskv.Queue(kv, "backlog").put("", at=LATER)
     assert await reports() == ("All is well", [], [], {"parked": "0", "overdue": "0"})

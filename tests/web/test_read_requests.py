@@ -115,7 +115,7 @@ async def test_sizes_end_with_what_was_measured_when_the_time_is_up(
     await kv.put_many(dict.fromkeys(["a", "b/1", "b/2", "c"], ""))
     assert not (await ask("sizes"))["is_partial"]
     answers = iter([False, True])
-    monkeypatch.setattr("paxoskv.node.ls_and_history.SIZED_KEYS", 2)
+    monkeypatch.setattr("paxoskv.node.reads.ls_and_history.SIZED_KEYS", 2)
     monkeypatch.setattr(local_reads.State, "is_out_of_time", property(lambda _: next(answers)))
     found = await ask("sizes")
     assert (called(found["rows"]), found["total"], found["is_partial"]) == ([("b/", 1), "a"], 2, True)

@@ -17,7 +17,7 @@ from paxoskv.grpc.status import RpcError
 from paxoskv.internal import memory_budget
 from paxoskv.kv.state.store import Store
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node import read_executor, read_view
+from paxoskv.node.reads import executor, view
 from paxoskv.node.settings import parse_address
 from paxoskv.web.entry_encoding import to_id
 from scripts.fuzz.grpc import framed
@@ -108,8 +108,8 @@ def config(tmp_path, ports, security):
 @pytest.fixture
 async def source(config, security, monkeypatch, caplog):
     """The reads of a node with a small budget. They must leave nothing behind."""
-    made, make = [], read_executor.Reader.__init__
-    monkeypatch.setattr(read_executor.Reader, "__init__", lambda *given: made.append(given[2]) or make(*given))
+    made, make = [], executor.Reader.__init__
+    monkeypatch.setattr(executor.Reader, "__init__", lambda *given: made.append(given[2]) or make(*given))
     monkeypatch.setattr(memory_budget, "BYTES_MAX", BUDGET_BYTES)
     async with running(config, ssl=security.client()) as visitor:
         yield made[0], visitor.session
@@ -176,7 +176,7 @@ async def test_a_range_is_read_at_a_forgotten_revision_only_if_it_has_not_change
 @of_etcd
 @pytest.mark.parametrize("is_txn", [False, True], ids=["delete", "txn"])
 async def test_a_large_delete_returns_its_values_although_the_history_moves_on(port, monkeypatch, is_txn):
-    kv, select, are_waiting = port.kv, read_view.select, []
+    kv, select, are_waiting = port.kv, view.select, []
     values = {b"k%02d" % number: LARGE for number in range(12)}
     await kv.put_all(values)
 
@@ -186,7 +186,7 @@ async def test_a_large_delete_returns_its_values_although_the_history_moves_on(p
             yield None
         yield from select(*query)
 
-    monkeypatch.setattr(read_view, "select", slow)
+    monkeypatch.setattr(view, "select", slow)
     request = m.DeleteRangeRequest(b"k", b"l", prev_kv=True)
     in_txn = methods.TXN, [], [m.RequestOp(request_delete_range=request)]
     delete = asyncio.ensure_future(port.call(*in_txn if is_txn else (methods.DELETE_RANGE, b"k", b"l", True)))
@@ -267,7 +267,7 @@ async def test_a_range_that_has_waited_for_memory_shows_one_revision(port, budge
 @of_etcd
 @with_tls_in_long_runs
 async def test_a_read_without_memory_is_refused_in_the_end_and_a_delete_changes_nothing(port, budget, monkeypatch):
-    monkeypatch.setattr(read_executor, "ROOM_S", 0.01)
+    monkeypatch.setattr(executor, "ROOM_S", 0.01)
     await port.kv.put_all({b"k%02d" % number: LARGE for number in range(12)})
     with await budget.reserve(BUDGET_BYTES):
         assert "too many requests" in await refusal_of(port.range(b"k"))

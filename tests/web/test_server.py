@@ -14,7 +14,7 @@ import aiohttp
 import pytest
 
 from paxoskv import tls_context
-from paxoskv.client.admin.cluster_status import ask
+from paxoskv.diagnosis.survey import ask
 from paxoskv.node.runtime.exits import NodeFailure
 from paxoskv.node.server import serve
 from paxoskv.web import http1, http_port, server

@@ -150,7 +150,7 @@ def wait_for_a_lock_with_asyncio():
 
 
 def check_loop_and_clock():
-    from paxoskv.client.process_hooks import GuestLoop
+    from paxoskv.client_process.hooks import GuestLoop
     from paxoskv.internal.systems import boot_s
 
     assert issubclass(GuestLoop, asyncio.ProactorEventLoop)

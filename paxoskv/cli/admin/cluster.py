@@ -24,10 +24,10 @@ from paxoskv.cli.local import create_and_preflight, directory_layout as files, m
 from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.local.foreground import EventPrinter, follow
 from paxoskv.cli.local.processes import Started, with_processes
-from paxoskv.client.admin import cluster_status
-from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config.access import Access
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX, NUMBER_MAX
+from paxoskv.diagnosis import survey
+from paxoskv.diagnosis.survey import Survey
 from paxoskv.launcher import node_process_signals
 from paxoskv.node.config import ConfigError
 
@@ -125,7 +125,7 @@ def up_command(
 def status_command(directory: Path, as_json: bool) -> int:
     """Show every node and its process. The exit code is 3 unless there is a leader that can commit writes."""
     layout = files.read(directory)
-    found = asyncio.run(cluster_status.ask(layout.endpoints, TIMEOUT_S, **layout.access.tls()))
+    found = asyncio.run(survey.ask(layout.endpoints, TIMEOUT_S, **layout.access.tls()))
     return status.show(with_processes(layout, found), as_json, aim=layout.aim)
 
 

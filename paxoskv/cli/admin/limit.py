@@ -16,8 +16,8 @@ from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_message, print_result, table
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.diagnose.status_queries import remote_target
-from paxoskv.client.admin import diagnosis, quota_usage
 from paxoskv.client.transport import reply_validation
+from paxoskv.diagnosis import problems, quota
 from paxoskv.internal.advice import advice
 from paxoskv.kv import commands
 from paxoskv.kv.limits import COUNT_MAX, QUOTA_BYTES_MAX, QUOTA_BYTES_MIN, Settable
@@ -41,9 +41,9 @@ def list_command(client: ClientOptions) -> int:
     A limit with a NODE is a setting of each node. It is shown for the node that is nearest to it.
     """
     survey = remote_target(client).survey(client.timeout_s)
-    found = diagnosis.limits(survey)
-    if row := quota_usage.row_of(survey):
-        found.append(diagnosis.Limit(QUOTA, row["quota_used_bytes"], row["quota_bytes"]))
+    found = problems.limits(survey)
+    if row := quota.row_of(survey):
+        found.append(problems.Limit(QUOTA, row["quota_used_bytes"], row["quota_bytes"]))
     if not found:
         raise Failure(
             UNAVAILABLE, "unavailable", advice("no node has reported its limits: run `paxoskv doctor` to see why")
@@ -113,9 +113,7 @@ def parse_quota(text: str) -> int:
 def _effect(client: ClientOptions, quota_bytes: int) -> tuple[int, list[str]]:
     """Return the quota that applies after this one was set, and what an operator should know about it."""
     survey = remote_target(client).survey(client.timeout_s)
-    full = (
-        ["The store is full with this quota: writes that add data are refused"] if quota_usage.is_full(survey) else []
-    )
-    row = quota_usage.row_of(survey) or {}
+    full = ["The store is full with this quota: writes that add data are refused"] if quota.is_full(survey) else []
+    row = quota.row_of(survey) or {}
     effective = row["quota_bytes"] if row.get("quota_set_bytes") == quota_bytes else quota_bytes
-    return effective, [*quota_usage.doubts(survey, quota_bytes), *full]
+    return effective, [*quota.doubts(survey, quota_bytes), *full]

@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable, Mapping
 
 import click
 
+from paxoskv.aio import Client
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.member_change_waits import PATIENCE_S, adding, change, promote
@@ -13,7 +14,6 @@ from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.diagnose.status_queries import remote_target
-from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, MOVE, PROMOTE, QUORUM, REMOVE, Member, Membership
 from paxoskv.errors import Unavailable

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import click
 
+from paxoskv.aio import Client
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_message, print_result
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
-from paxoskv.client import Client
-from paxoskv.client.admin.suggested_commands import named
 from paxoskv.client.admin.upgrade import Releases, finish, releases
+from paxoskv.diagnosis.suggested_commands import named
 
 
 @click.group("upgrade", cls=HelpfulGroup, short_help="Finish an upgrade of the cluster.")

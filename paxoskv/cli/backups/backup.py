@@ -14,6 +14,7 @@ from typing import Literal
 
 import click
 
+from paxoskv.aio import Client
 from paxoskv.backup.destinations import Destination
 from paxoskv.backup.rotation import name_at, rotate
 from paxoskv.backup.schema import BackupDamaged
@@ -25,7 +26,7 @@ from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import count_text, print_document
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.relayed_advice import message_of
-from paxoskv.client import Client, internals_for_recipes
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.admin.backup import LOGGER
 from paxoskv.client.results import BackupResult
 from paxoskv.errors import DiskFull, NoAnswer, PaxoskvError

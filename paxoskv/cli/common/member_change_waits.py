@@ -7,9 +7,9 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from paxoskv.aio import Client
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.common.progress import ProgressLine
-from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import PROMOTE, CopyStatus, Membership
 from paxoskv.client.transport.request import cause_of

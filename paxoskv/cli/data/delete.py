@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from paxoskv.aio import Client, DeleteRangeResult, DeleteResult, Entry
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import (
@@ -35,11 +36,10 @@ from paxoskv.cli.common.output import (
     print_result,
 )
 from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
-from paxoskv.client import Client, DeleteRangeResult, DeleteResult, Entry
 from paxoskv.errors import PermissionDenied
 from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
-from paxoskv.kv import wait_queues
+from paxoskv.kv.recipe_keys import wait_queues
 
 
 @click.command("delete")

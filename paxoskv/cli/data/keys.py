@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from paxoskv.aio import CasResult, Client, Consistency, Event, GetResult, PutResult
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET
 from paxoskv.cli.common.options import (
@@ -37,7 +38,6 @@ from paxoskv.cli.common.output import (
     print_message,
     print_result,
 )
-from paxoskv.client import CasResult, Client, Consistency, Event, GetResult, PutResult
 from paxoskv.kv.operations import NUMBER_MAX
 
 _ttl = click.option("--ttl", "ttl_s", type=Seconds(min=0, min_open=True), help="Time to live of KEY.")

@@ -10,24 +10,24 @@ from typing import Any, TypeVar
 import click
 from msgspec.structs import asdict
 
+from paxoskv.aio import Client
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, read_value, root_options, shown
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, print_result, table, time_text
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
-from paxoskv.client import Client
 from paxoskv.client.admin.queues import queue_reports
-from paxoskv.client.recipes.queue import Queue
-from paxoskv.client.recipes.queue_items import Item
-from paxoskv.client.recipes.queue_schedules import Schedule
-from paxoskv.client.recipes.wait_queue import directory
 from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
-from paxoskv.kv.lock_holders import VALUE_BYTES
 from paxoskv.kv.operations import NUMBER_MAX
-from paxoskv.kv.queue_keys import QueueLayout
-from paxoskv.kv.queue_reports import QueueReport
+from paxoskv.kv.recipe_keys.lock_holders import VALUE_BYTES
+from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
+from paxoskv.kv.recipe_keys.queue_reports import QueueReport
+from paxoskv.recipes.base.wait_queue import directory
+from paxoskv.recipes.queue.items import Item
+from paxoskv.recipes.queue.queue import Queue
+from paxoskv.recipes.queue.schedules import Schedule
 
 T = TypeVar("T")
 

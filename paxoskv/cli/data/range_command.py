@@ -13,6 +13,7 @@ from typing import Any, NoReturn
 import click
 from msgpack import unpackb
 
+from paxoskv.aio import Client, Continuation, Entry
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, Unfinished, unwritable
 from paxoskv.cli.common.options import (
@@ -32,7 +33,6 @@ from paxoskv.cli.common.output import (
     print_result,
 )
 from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
-from paxoskv.client import Client, Continuation, Entry
 from paxoskv.client.ops import ORDERS, Order
 from paxoskv.client.results import CountOfKeys
 from paxoskv.errors import PaxoskvError

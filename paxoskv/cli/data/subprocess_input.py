@@ -8,7 +8,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import closing
 
-from paxoskv.cli.data.orphans import start_program
+from paxoskv.cli.locks.orphans import start_program
 
 _WRITER = "import os, sys; rest = sys.stdin.buffer.read(); os.fork() or sys.stdout.buffer.write(rest)"
 """Takes all its input, and writes it in the background. It ends when the input is read, or the last reader is gone."""

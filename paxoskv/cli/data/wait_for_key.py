@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from paxoskv.client import Client, Event, GetResult
+from paxoskv.aio import Client, Event, GetResult
 from paxoskv.client.calls.watches import retried
 from paxoskv.errors import Compacted, Overloaded
 

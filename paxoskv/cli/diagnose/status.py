@@ -16,8 +16,8 @@ from paxoskv.cli.common.failures import DONE, UNAVAILABLE
 from paxoskv.cli.common.options import ClientOptions, client_options
 from paxoskv.cli.common.output import print_document, table
 from paxoskv.cli.diagnose.status_queries import remote_target, suggest_start
-from paxoskv.client.admin import diagnosis
-from paxoskv.client.admin.cluster_status import VOTER, Survey
+from paxoskv.diagnosis import problems
+from paxoskv.diagnosis.survey import VOTER, Survey
 
 _DISPENSABLE = ("COMMIT", "APPLIED", "BALLOT", "VERSION", "REVISION")
 """The columns that are omitted, in this order, until the table fits."""
@@ -55,15 +55,15 @@ def show(survey: Survey, as_json: bool, is_wide: bool = False, aim: Callable[[st
 def _summary(survey: Survey) -> list[str]:
     """Return the sentences below the table."""
     lines = []
-    if different := diagnosis.versions(survey):
+    if different := problems.versions(survey):
         lines.append(f"mixed versions: {different}")
-    if rollback := diagnosis.rollback(survey):
+    if rollback := problems.rollback(survey):
         lines.append(rollback)
-    if use := diagnosis.quota_use(survey):
+    if use := problems.quota_use(survey):
         lines.append(use)
-    if survey.serves and (tolerated := diagnosis.tolerated(survey)):
+    if survey.serves and (tolerated := problems.tolerated(survey)):
         lines.append(tolerated)
-    return [*lines, diagnosis.leadership(survey)]
+    return [*lines, problems.leadership(survey)]
 
 
 def text_of(survey: Survey, width: int = sys.maxsize) -> str:
@@ -121,7 +121,7 @@ def _cells(row: Mapping[str, Any], is_lonely: bool) -> dict[str, str]:
         "COMMIT": row["commit_slot"],
         "APPLIED": row["applied_slot"],
         "REVISION": row["revision"],
-        "VERSION": diagnosis.build_of(row) or None,
+        "VERSION": problems.build_of(row) or None,
         "STATE": state,
     }
     return {name: "-" if cell is None else str(cell) for name, cell in cells.items()}

@@ -17,8 +17,8 @@ from paxoskv.cli.common.output import escape, print_message, print_result
 from paxoskv.cli.local import directory_layout as files, processes
 from paxoskv.cli.local.directory_layout import Layout
 from paxoskv.cli.local.processes import Started, explain_exit
-from paxoskv.client.admin import cluster_status
-from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.diagnosis import survey
+from paxoskv.diagnosis.survey import Survey
 from paxoskv.internal.command_lines import command_line
 from paxoskv.internal.python_command import module_command
 from paxoskv.launcher import node_process_signals
@@ -65,11 +65,7 @@ class Watcher:
         """Poll the nodes until `stop` is set or no node is left."""
         while not stop.is_set():
             self._layout = files.current(self._layout)
-            self.update(
-                await cluster_status.ask(
-                    self._layout.endpoints, cluster_status.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()
-                )
-            )
+            self.update(await survey.ask(self._layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **self._layout.access.tls()))
             if not self._children and not self._answering and not processes.running(self._layout):
                 self._narrator.print("all nodes have exited", "empty")
                 return

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from paxoskv.aio import Client
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import UsageFailure
@@ -13,7 +14,6 @@ from paxoskv.cli.common.member_change_waits import PATIENCE_S, adding, change, p
 from paxoskv.cli.common.options import ClientOptions
 from paxoskv.cli.local import create_and_preflight, directory_layout as files, processes
 from paxoskv.cli.local.directory_layout import Layout
-from paxoskv.client import Client
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, REMOVE, Membership
 from paxoskv.client_config.access import Access

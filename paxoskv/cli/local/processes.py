@@ -15,9 +15,9 @@ from paxoskv.cli.common.directory_commands import cluster_line
 from paxoskv.cli.common.failures import CORRUPT, UNAVAILABLE, Failure
 from paxoskv.cli.common.output import print_message
 from paxoskv.cli.local.directory_layout import Layout
-from paxoskv.client.admin import cluster_status
-from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client_config.choices import HOST
+from paxoskv.diagnosis import survey
+from paxoskv.diagnosis.survey import Survey
 from paxoskv.internal.launch_method import CLUSTER, STARTER_VARIABLE
 from paxoskv.launcher.node_process_signals import send, state_of
 from paxoskv.launcher.nodes import poll
@@ -156,7 +156,7 @@ def with_processes(layout: Layout, found: Survey) -> Survey:
         pid = pid_of(layout, node)
         if pid is None and row["role"] is not None:  # Another cluster may have the ports of one that is stopped.
             with suppress(ConfigError):
-                told, row = row, cluster_status.as_member(row, node, layout.config(node).cluster_id)
+                told, row = row, survey.as_member(row, node, layout.config(node).cluster_id)
                 is_ours &= row["role"] is not None or told.get("cluster") != found.cluster
         known = {"node": node, "pid": pid, "process": state_of(pid), "log": str(layout.log_file(node))}
         rows.append({**row, **known, **_quarantine(layout, node)})
@@ -203,7 +203,7 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
 
     async def check() -> Survey | None:
         nonlocal told_s
-        found = await cluster_status.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
+        found = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
         exited.update({item.node: ended(item) for item in started if not (item.process.runs or item.node in exited)})
         alive = {item.node for item in started} - exited.keys()
         if exited:
@@ -228,9 +228,7 @@ async def find_leader(layout: Layout) -> int:
     """Return the node that leads, after any election that is under way. Raises: Failure."""
 
     async def leader() -> int | None:
-        return (
-            await cluster_status.ask(layout.endpoints, cluster_status.ASK_TIMEOUT_S_MAX, **layout.access.tls())
-        ).leader
+        return (await survey.ask(layout.endpoints, survey.ASK_TIMEOUT_S_MAX, **layout.access.tls())).leader
 
     if node := await poll(leader, _Patience((), _ELECTION_S).is_over, _WAIT_POLL_S):
         return node
@@ -248,7 +246,7 @@ async def wait_for_answer(layout: Layout, started: Started, timeout_s: float = R
     async def answers() -> bool:
         if not started.process.runs:
             raise ended(started)
-        found = await cluster_status.ask([endpoint], _ASK_TIMEOUT_S, **layout.access.tls())
+        found = await survey.ask([endpoint], _ASK_TIMEOUT_S, **layout.access.tls())
         return bool(found.rows[0]["node"] == started.node)
 
     if not await poll(answers, _Patience([started], timeout_s).is_over, _WAIT_POLL_S):

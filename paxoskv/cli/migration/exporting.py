@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from paxoskv.aio import Client, Continuation, Entry
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.atomic_files import STANDARD_STREAM, FileName, replaced
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
@@ -19,7 +20,6 @@ from paxoskv.cli.common.output import OutputLost, count_text, entry_document, es
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.cli.migration.export_stream import ExportStream
-from paxoskv.client import Client, Continuation, Entry
 from paxoskv.errors import Compacted
 from paxoskv.internal.advice import advice
 from paxoskv.internal.file_modes import Content

@@ -7,13 +7,14 @@ import time
 from collections import Counter
 from collections.abc import Iterable
 
+from paxoskv.aio import Entry, Store
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.migration.import_parser import BadLine, Line
-from paxoskv.client import Entry, Store, ops
+from paxoskv.client import ops
+from paxoskv.client.calls.partial_writes import Tally
 from paxoskv.client.ops import Written
-from paxoskv.client.partial_writes import Tally
 from paxoskv.errors import BadRequest, TooLarge
 from paxoskv.internal.advice import advice
 

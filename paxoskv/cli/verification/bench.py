@@ -16,6 +16,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
+from paxoskv.aio import Client, Lease
 from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import BUG, DENIED, DONE, UNAVAILABLE, Failure, failure_of
 from paxoskv.cli.common.options import ClientOptions, Seconds, client_options
@@ -24,7 +25,7 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.verification.bench_operations import ANY_KEY, OPERATIONS, PREFIX, STAMP_BYTES, VALUES, Keys
 from paxoskv.cli.verification.bench_worker import Job, job_line
-from paxoskv.client import Client, Lease, ops
+from paxoskv.client import ops
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.errors import LoginFailed, PaxoskvError, PermissionDenied
 from paxoskv.internal.advice import advice

@@ -13,7 +13,7 @@ from functools import partial
 from random import Random
 from typing import Any
 
-from paxoskv.client import Client, ops
+from paxoskv import Client, ops
 
 Call = Callable[[], Awaitable[Any]]
 Make = Callable[[Client, "Keys", Random, int], Call]

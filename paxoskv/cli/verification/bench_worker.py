@@ -19,9 +19,9 @@ from dataclasses import asdict, dataclass, field
 from random import Random
 from typing import Any
 
+from paxoskv.aio import Client, Watch, connect
 from paxoskv.cli.common.async_runner import run_fast
 from paxoskv.cli.verification.bench_operations import OPERATIONS, PREFIX, STAMP_BYTES, Keys, written_ns
-from paxoskv.client import Client, Watch, connect
 from paxoskv.client_config.access import Access
 from paxoskv.errors import PaxoskvError
 from paxoskv.internal.gc_tuning import collect_seldom

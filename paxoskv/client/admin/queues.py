@@ -7,7 +7,7 @@ from paxoskv.client.store import Store
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.cluster_features import QUEUES
 from paxoskv.errors import BadRequest
-from paxoskv.kv.queue_reports import QueueReport
+from paxoskv.kv.recipe_keys.queue_reports import QueueReport
 from paxoskv.net import protocol
 
 

@@ -7,9 +7,9 @@ from typing import Any, Literal
 
 from paxoskv.client.arguments import Text, to_int, to_key, to_revision
 from paxoskv.client.results import Entry
+from paxoskv.client.state import ClientState
 from paxoskv.client.transport.reply_validation import WriteAnswer, reply_to, result_of
 from paxoskv.client.transport.request import Parse
-from paxoskv.client.transport.state import ClientState
 from paxoskv.client.unchecked_reads import OPEN_WORK, note_read, request_reads_present
 from paxoskv.errors import BadRequest, GuardFailed, Unavailable
 from paxoskv.internal.untrusted_input import Fields, shown

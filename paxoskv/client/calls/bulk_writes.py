@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 
-from paxoskv.client.partial_writes import Tally
+from paxoskv.client.calls.partial_writes import Tally
 
 KEYS_MAX = 100
 BYTES_MAX = 256 << 10

@@ -12,9 +12,9 @@ from paxoskv.client.arguments import Interval, Text, interval, to_key, to_revisi
 from paxoskv.client.calls.base import Consistency
 from paxoskv.client.calls.keys import KeyCalls
 from paxoskv.client.calls.ranges import RangeCalls
-from paxoskv.client.events import Event
 from paxoskv.client.results import Continuation, Entries, Entry, GetResult
 from paxoskv.client.tracing.decorators import without_spans
+from paxoskv.client.transport.watch_events import Event
 from paxoskv.client.watch import LastingRead, Resumable, Watch, next_batch
 from paxoskv.errors import BadRequest, Compacted, Overloaded, Unavailable
 from paxoskv.internal.untrusted_input import shown

@@ -23,9 +23,9 @@ from paxoskv.kv.operations import (
     RANGE_WITH,
     TXN,
 )
+from paxoskv.kv.recipe_keys.wait_queues import AHEAD_MAX
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.state.store import SKIPPED_KEYS_MAX, Store
-from paxoskv.kv.wait_queues import AHEAD_MAX
 
 COMPARES_PER_MS = 2_000
 VISITS_PER_MS = 300

@@ -6,12 +6,13 @@ from collections import ChainMap
 from itertools import islice
 from typing import Any
 
-from paxoskv.kv import command_schema, queue_keys, wait_queues
+from paxoskv.kv import command_schema
 from paxoskv.kv.apply.execution import holds_for, is_met
 from paxoskv.kv.key_records import HEADER_BYTES, LEASE, header
 from paxoskv.kv.operations import IF_ABSENT, IF_PRESENT, KEEP_LEASE, KEEP_VALUE, MUST_EXIST
 from paxoskv.kv.permissions import ADMIN, ALLOW, GIVE, WRITE, Action, Permissions
 from paxoskv.kv.quota_usage import INDEX_BYTES, KEY_BYTES, LEASE_BYTES, MEMBERSHIP_BYTES, OWNER_BYTES, PERMISSION_BYTES
+from paxoskv.kv.recipe_keys import queue_keys, wait_queues
 from paxoskv.kv.state.leases import origin_bytes
 from paxoskv.kv.state.store import Store
 

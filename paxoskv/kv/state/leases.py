@@ -10,12 +10,12 @@ from typing import Any, NamedTuple
 from msgspec import Struct, convert
 from sortedcontainers import SortedList
 
-from paxoskv.kv import wait_queues
 from paxoskv.kv.command_schema import Origin
 from paxoskv.kv.digest import MASK, of_lease
 from paxoskv.kv.key_records import CREATED, DEADLINE, LEASE, header, is_deadline
 from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.quota_usage import ORIGIN_BYTES, shrink
+from paxoskv.kv.recipe_keys import wait_queues
 from paxoskv.kv.state.store import Store
 
 REMAINDER_MS_MIN = 2000

@@ -7,8 +7,8 @@ from typing import Final
 
 from sortedcontainers import SortedList
 
-from paxoskv.kv.job_runs import FOLDER
-from paxoskv.kv.queue_keys import is_mark
+from paxoskv.kv.recipe_keys.job_runs import FOLDER
+from paxoskv.kv.recipe_keys.queue_keys import is_mark
 
 DOT: Final = ord(".")
 """Every key of the index has it. A search for one byte rules out most others, several times sooner than `add` does."""

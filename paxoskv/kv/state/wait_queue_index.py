@@ -7,8 +7,8 @@ from itertools import islice
 
 from sortedcontainers import SortedList
 
-from paxoskv.kv import wait_queues
 from paxoskv.kv.key_records import CREATED, header
+from paxoskv.kv.recipe_keys import wait_queues
 from paxoskv.kv.state.store import Store
 
 KEYS_MAX = 20_000

@@ -7,9 +7,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from paxoskv.net import fast_decoding, field_validation, paxos_codec, protocol
+from paxoskv.net import fast_decoding, field_validation, protocol
 from paxoskv.net.fast_decoding import Messages
-from paxoskv.net.flow_control import Pieces
+from paxoskv.net.peers import paxos_codec
+from paxoskv.net.peers.flow_control import Pieces
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.net.stream import Act, act_on_all
 from paxoskv.node.peers.handshake import Handshake

@@ -16,7 +16,7 @@ from paxoskv.internal.command_lines import command_line
 from paxoskv.kv.members import VOTER, Member
 from paxoskv.net import protocol
 from paxoskv.net.addresses import is_wildcard
-from paxoskv.net.peer_handshake import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, Request
+from paxoskv.net.peers.handshake import ADDRESSES, JOIN, PEER_MAGIC, REJOIN, Refused, Request
 from paxoskv.net.wire_error_strings import NO_MEMBER
 from paxoskv.node.peers.handshake import Handshake
 from paxoskv.node.peers.inbound import Inbound

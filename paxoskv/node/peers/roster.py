@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from paxoskv.kv.members import FORMER, VOTER, Member, MembersChange
 from paxoskv.net.field_validation import number
-from paxoskv.net.peer_handshake import RosterSnapshot, decode_roster
+from paxoskv.net.peers.handshake import RosterSnapshot, decode_roster
 from paxoskv.node.settings import ConfigError
 from paxoskv.storage.data_directory import replace_file
 

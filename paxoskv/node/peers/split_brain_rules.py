@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from paxoskv.internal.untrusted_input import prose
-from paxoskv.net.split_brain_messages import NodeIdentity
+from paxoskv.net.peers.split_brain_messages import NodeIdentity
 
 
 def are_rivals(one: NodeIdentity, other: NodeIdentity) -> bool:

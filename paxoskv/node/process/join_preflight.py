@@ -11,8 +11,8 @@ from dataclasses import replace
 from typing import Any
 
 from paxoskv.kv.members import NODE_MAX
-from paxoskv.net.certificate_names import UNKNOWN_NODE
-from paxoskv.net.tls import BadCertificates
+from paxoskv.net.tls.certificate_names import UNKNOWN_NODE
+from paxoskv.net.tls.contexts import BadCertificates
 from paxoskv.node.config import NodeConfig, made
 from paxoskv.node.runtime.certificate_reload import check_certificates
 from paxoskv.node.runtime.ports import bind

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.client import Client, connect
+from paxoskv.aio import Client, connect
 from paxoskv.client.admin import members
 from paxoskv.client.admin.members import ADD, PROMOTE, REMOVE
 from paxoskv.errors import Unavailable

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from paxoskv.client import Client
+from paxoskv.aio import Client
 from paxoskv.client.transport.reply_validation import reply_to
 from paxoskv.internal.python_command import module_command
 from paxoskv.kv.operations import INCR

@@ -9,7 +9,7 @@ from contextlib import suppress
 from itertools import count
 from typing import NamedTuple
 
-from paxoskv.client import Client, connect
+from paxoskv.aio import Client, connect
 from paxoskv.client.results import GrantResult, PutResult
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import LeaseNotFound, PaxoskvError, QuotaExceeded

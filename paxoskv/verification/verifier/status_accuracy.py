@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
-from paxoskv.client.admin import quota_usage
-from paxoskv.client.admin.cluster_status import Survey, answered, silent
+from paxoskv.diagnosis import quota
+from paxoskv.diagnosis.survey import Survey, answered, silent
 from paxoskv.verification.verifier.cluster_under_test import ClusterUnderTest, Status
 
 CHECK_S = 0.5
@@ -28,7 +28,7 @@ class StatusAccuracyCheck:
         survey = Survey(tuple(answered("", told) if told else silent(None, "") for told in statuses.values()))
         has_written = self._has_written(survey)
         are_metrics_calm = all(row["healthy"] and row.get("leader") for row in survey.rows)
-        is_calm = (survey.serves or are_metrics_calm) and not quota_usage.is_full(survey)
+        is_calm = (survey.serves or are_metrics_calm) and not quota.is_full(survey)
         self._calm_s = self._calm_s + CHECK_S if is_calm and not has_written else 0.0
         self._alarm_s = self._alarm_s + CHECK_S if has_written and not survey.serves else 0.0
         if self._calm_s == FALSE_CALM_S:

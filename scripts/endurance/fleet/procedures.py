@@ -18,7 +18,7 @@ import click
 
 import paxoskv
 from paxoskv.launcher.ports import LOOPBACK
-from paxoskv.net.tls import certificates_in
+from paxoskv.net.tls.contexts import certificates_in
 from scripts.cluster import PATIENCE_S, wait_for
 from scripts.endurance.fleet.deployment import NEW_NODE, OTHERS, USER, Deployment
 

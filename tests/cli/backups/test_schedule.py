@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 import paxoskv
+from paxoskv.aio import Client
 from paxoskv.backup import writer
 from paxoskv.backup.schema import BackupDamaged
-from paxoskv.client import Client
 from paxoskv.errors import NoAnswer
-from paxoskv.kv import backup_job
+from paxoskv.kv.recipe_keys import backup_job
 from paxoskv.net import protocol
 from tests.cli.conftest import PATIENCE_S, Call
 

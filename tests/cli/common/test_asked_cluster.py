@@ -16,10 +16,10 @@ from paxoskv import errors
 from paxoskv.cli.app import root
 from paxoskv.cli.common import asked_cluster
 from paxoskv.cli.common.relayed_advice import ENDINGS, message_of
-from paxoskv.client.admin import diagnosis
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.request import Request
 from paxoskv.client_config.access import Access
+from paxoskv.diagnosis import problems
 from paxoskv.internal.advice import advice
 from paxoskv.kv import replies
 from paxoskv.net import passwords
@@ -207,7 +207,7 @@ def test_dir_overrides_the_typed_endpoints_and_leaves_the_users_text(
     layout = born(Path("other"), {}, base_port=ports.base(2))
     remedy = advice("{}: `paxoskv top`, `paxoskv role list`", "`paxoskv status`")
     monkeypatch.setattr(
-        diagnosis, "problems_with_advice", lambda _: [diagnosis.Problem(diagnosis.WARNING, "trouble", remedy)]
+        problems, "problems_with_advice", lambda _: [problems.Problem(problems.WARNING, "trouble", remedy)]
     )
     assert advised(call("doctor", "--dir", "other", "--endpoints", "a:1", "--user", "ana").out.decode()) == [
         ["status"],
@@ -226,7 +226,7 @@ def options_of(words: list[str]) -> tuple[dict[str, object], click.Command]:
 
 
 def test_each_command_in_the_source_gets_only_options_that_it_takes() -> None:
-    files = [*(PACKAGE / "cli").rglob("*.py"), *(PACKAGE / "client" / "admin").rglob("*.py")]
+    files = [path for folder in ("cli", "client/admin", "diagnosis") for path in (PACKAGE / folder).rglob("*.py")]
     texts = [text for file in files for _, text in texts_in(file.read_text())]
     commands = {command for text in texts for command in re.findall(r"`(paxoskv [^`\0]+)`", text)}
     assert {"paxoskv inspect DIR", "paxoskv bench --clean"} <= commands

@@ -14,7 +14,7 @@ import pytest
 
 from paxoskv.cli.common import output
 from paxoskv.cli.common.options import make_input_wait
-from paxoskv.cli.data import lock_holders
+from paxoskv.cli.locks import lock_holders
 from tests.cli.conftest import PATIENCE_S, Shell
 from tests.support import eventually
 

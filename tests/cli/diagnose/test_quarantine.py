@@ -7,7 +7,7 @@ from pathlib import Path
 from paxoskv.cli.diagnose.status import text_of
 from paxoskv.cli.local.directory_layout import plan
 from paxoskv.cli.local.processes import with_processes
-from paxoskv.client.admin.cluster_status import FIELDS, Survey
+from paxoskv.diagnosis.survey import FIELDS, Survey
 from paxoskv.storage.data_directory import quarantine
 
 

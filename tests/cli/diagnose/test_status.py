@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from paxoskv.client.admin.cluster_status import Survey
 from paxoskv.client.admin.members import Member
+from paxoskv.diagnosis.survey import Survey
 from tests.cli.conftest import Shell
 from tests.cli.statuses import play, reports
 from tests.client.fake import hold

@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 
 from paxoskv.cli.diagnose.top import lines
-from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.diagnosis.survey import Survey
 from tests.cli.conftest import Shell
 from tests.cli.statuses import play
-from tests.client.admin.rows import answering, gone
+from tests.diagnosis.rows import answering, gone
 
 
 def test_a_sample_tells_rates_times_and_what_is_wrong() -> None:

@@ -18,8 +18,8 @@ from paxoskv.cli.local.create_and_preflight import create, http_address, ignored
 from paxoskv.cli.local.directory_layout import Layout, plan, read, wipe
 from paxoskv.cli.local.foreground import EventPrinter, Watcher
 from paxoskv.cli.local.processes import Started
-from paxoskv.client.admin import cluster_status
-from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.diagnosis import survey
+from paxoskv.diagnosis.survey import Survey
 from paxoskv.launcher.process import NodeProcess
 from paxoskv.node.config import NO_HTTP
 from paxoskv.node.runtime import ports
@@ -163,7 +163,7 @@ async def test_nodes_that_load_their_journals_are_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], wait: Any
 ) -> None:
     nodes = Nodes(tmp_path / "log", [line("loading the journal", slot) for slot in range(100, 600, 100)])
-    monkeypatch.setattr(cluster_status, "ask", nodes.ask)
+    monkeypatch.setattr(survey, "ask", nodes.ask)
     await wait(plan(tmp_path, 1, 7300), nodes.started)
     assert "node 1 is loading the journal replayed=300 of=600" in capsys.readouterr().err
 
@@ -173,7 +173,7 @@ async def test_nodes_that_make_no_progress_are_not_waited_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wait: Any
 ) -> None:
     nodes = Nodes(tmp_path / "log", [line("something else", slot) for slot in range(100)])
-    monkeypatch.setattr(cluster_status, "ask", nodes.ask)
+    monkeypatch.setattr(survey, "ask", nodes.ask)
     with pytest.raises(Failure, match=r"no leader within|does not answer") as raised:
         await wait(plan(tmp_path, 1, 7300), nodes.started)
     assert raised.value.code == UNAVAILABLE
@@ -223,6 +223,6 @@ def test_the_foreground_remembers_a_killed_node_after_its_directory_is_wiped(tmp
 def test_another_cluster_on_the_ports_of_a_stopped_one_is_not_taken_for_it(tmp_path: Path, is_ours: bool) -> None:
     layout = born(tmp_path, {}, nodes=1)
     told = {"cluster": layout.config(1).cluster_id if is_ours else "another", "role": "leader", "ballot": (1, 1)}
-    rows = tuple(cluster_status.answered(f"127.0.0.1:{node}", {**told, "node": node}) for node in (1, 2, 3))
+    rows = tuple(survey.answered(f"127.0.0.1:{node}", {**told, "node": node}) for node in (1, 2, 3))
     found = processes.with_processes(layout, Survey(rows))
     assert (found.serves, len(found.rows)) == ((True, 3) if is_ours else (False, 1))

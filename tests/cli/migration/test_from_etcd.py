@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from paxoskv.aio import Entry
 from paxoskv.cli.app import run
 from paxoskv.cli.common.failures import Failure
 from paxoskv.cli.common.progress import ProgressLine
@@ -17,7 +18,6 @@ from paxoskv.cli.migration.from_etcd import mirror as mirroring
 from paxoskv.cli.migration.from_etcd.etcd_reader import OutOfStep, Source
 from paxoskv.cli.migration.from_etcd.mirror import Leases, Mirror
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite, batches, differences
-from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv.cli.common.failures import DONE, USAGE
 from paxoskv.cli.security.revocation import LIST_NAME, revoke
-from paxoskv.net.revoked_keys import read_list
+from paxoskv.net.tls.revoked_keys import read_list
 from tests.certificates import CLIENT, Company
 
 

@@ -10,9 +10,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxoskv import client
-from paxoskv.client.admin import cluster_status
-from paxoskv.client.admin.diagnosis import problems
+from paxoskv import aio
+from paxoskv.diagnosis import survey
+from paxoskv.diagnosis.problems import problems
 from paxoskv.errors import ProtocolMismatch, Unavailable
 from paxoskv.net import dialling
 from paxoskv.web.cluster_overview import Members
@@ -79,7 +79,7 @@ def name_all(names, trio, delays_s, dead=()):
 @pytest.mark.parametrize("listed", [1, 3])
 @pytest.mark.parametrize("delays_s", [(5, 5, 5), (0, 5, 20), (20, 0, 0.99)])
 async def test_a_lookup_may_take_the_whole_timeout(names, trio, delays_s, listed, patience_s):
-    found = await cluster_status.ask_all(name_all(names, trio, delays_s)[:listed], 30.0, patience_s=patience_s)
+    found = await survey.ask_all(name_all(names, trio, delays_s)[:listed], 30.0, patience_s=patience_s)
     assert [row["error"] for row in found.rows] == [None] * 3
 
 
@@ -87,8 +87,8 @@ async def test_a_lookup_may_take_the_whole_timeout(names, trio, delays_s, listed
 async def test_the_lookup_of_a_dead_node_is_not_awaited(names, trio, listed):
     clock = asyncio.get_running_loop().time
     began_s = clock()
-    found = await cluster_status.ask_all(name_all(names, trio, (0, 0, NEVER_S), dead=[3])[:listed], 30.0)
-    assert clock() - began_s == pytest.approx(cluster_status.ASK_TIMEOUT_S_MAX, abs=0.1)
+    found = await survey.ask_all(name_all(names, trio, (0, 0, NEVER_S), dead=[3])[:listed], 30.0)
+    assert clock() - began_s == pytest.approx(survey.ASK_TIMEOUT_S_MAX, abs=0.1)
     assert found.rows[2]["error"].endswith("the name server is slow")
 
 
@@ -99,14 +99,14 @@ async def test_an_alias_is_not_awaited_if_a_dead_node_explains_it(names, trio, d
     names.addresses["alias.test"], names.delays_s["alias.test"] = [LOOPBACK], delay_s
     clock = asyncio.get_running_loop().time
     began_s = clock()
-    await cluster_status.ask_all([first, third.replace("kv3", "alias")], 30.0)
+    await survey.ask_all([first, third.replace("kv3", "alias")], 30.0)
     assert clock() - began_s == pytest.approx(took_s, abs=0.1)
 
 
 async def test_the_time_of_a_lookup_is_no_error_of_the_clock(names, node, monkeypatch):
-    monkeypatch.setattr(cluster_status.time, "time", lambda: 100.0)
+    monkeypatch.setattr(survey.time, "time", lambda: 100.0)
     node.always["status"] = reports(time_s=100.0)
-    row = await cluster_status.ask_one(names.endpoint(node, 5), 30.0, None)
+    row = await survey.ask_one(names.endpoint(node, 5), 30.0, None)
     assert row["clock_ahead_s"] == pytest.approx(0, abs=0.1)
 
 
@@ -129,7 +129,7 @@ async def test_the_page_shows_a_member_once_its_slow_lookup_has_ended(names, nod
 async def test_a_backup_waits_for_a_slow_lookup_but_not_for_a_dead_name(names, trio, tmp_path):
     give(trio[0])
     endpoints = [names.endpoint(trio[0], 5), names.endpoint(trio[1], NEVER_S)]
-    async with client.connect(endpoints, timeout_s=60) as kv:
+    async with aio.connect(endpoints, timeout_s=60) as kv:
         clock = asyncio.get_running_loop().time
         began_s = clock()
         assert (await kv.backup(tmp_path / "backup", consistency="stale")).node == 1
@@ -139,10 +139,10 @@ async def test_a_backup_waits_for_a_slow_lookup_but_not_for_a_dead_name(names, t
 async def test_errors_name_the_lookup(names, node):
     endpoint = names.endpoint(node, NEVER_S)
     with pytest.raises(Unavailable, match="the name server is slow"):
-        await client.node_status(endpoint, timeout_s=3)
+        await aio.node_status(endpoint, timeout_s=3)
     node.always["status"] = hold
     with pytest.raises(Unavailable, match=r"within 3 s, of which 2\.5 s were spent on the name server"):
-        await client.node_status(names.endpoint(node, 2.55), timeout_s=3)
+        await aio.node_status(names.endpoint(node, 2.55), timeout_s=3)
 
 
 @pytest.mark.parametrize(
@@ -152,12 +152,12 @@ async def test_errors_name_the_lookup(names, node):
 async def test_a_client_blames_the_name_server_until_it_has_answered(names, node, lookup_s, timeout_s, cause):
     node.greeting = b""
     with pytest.raises(Unavailable, match=cause):
-        async with client.connect(names.endpoint(node, lookup_s), timeout_s=timeout_s):
+        async with aio.connect(names.endpoint(node, lookup_s), timeout_s=timeout_s):
             pytest.fail("no node sends a welcome")
 
 
 async def test_doctor_blames_the_name_server_and_not_the_nodes(names, node):
-    found = await cluster_status.ask_all([names.endpoint(node, NEVER_S), "unknown.test:1"], 3.0)
+    found = await survey.ask_all([names.endpoint(node, NEVER_S), "unknown.test:1"], 3.0)
     assert "the lookup of its host name failed: unknown name" in found.rows[1]["error"]
     remedies = [problem.remedy for problem in problems(found)]
     assert len(remedies) == 3
@@ -176,8 +176,8 @@ async def test_every_address_of_a_name_is_tried(names, node, other, tmp_path):
     endpoint, port = names.endpoint(node, before=["127.0.0.2", "127.0.0.3"]), int(node.endpoint.rpartition(":")[2])
     give(node)
     with closing(await asyncio.get_running_loop().create_server(other, "127.0.0.3", port)):
-        assert (await client.node_status(endpoint))["node"] == 1
-        async with client.connect(endpoint, timeout_s=60) as kv:
+        assert (await aio.node_status(endpoint))["node"] == 1
+        async with aio.connect(endpoint, timeout_s=60) as kv:
             assert (await kv.backup(tmp_path / "backup")).node == 1
 
 
@@ -187,4 +187,4 @@ async def test_a_silent_address_does_not_hide_a_mismatch_at_another(names, node)
     node.greeting = b"HTTP/1.1 400 Bad Request\r\n\r\n"
     silent = await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.3", port)
     with closing(silent), pytest.raises(ProtocolMismatch):
-        await client.node_status(endpoint)
+        await aio.node_status(endpoint)

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from paxoskv import Cache, Election, Lock, client, errors
+from paxoskv import Cache, Election, Lock, aio, errors
 from paxoskv.client.transport import endpoint_selection
 from tests.client.fake import FakeNode, fake_cluster
 
@@ -58,7 +58,7 @@ async def restore(nodes: list[FakeNode]) -> None:
 async def test_waiting_calls_fail_when_the_cluster_is_replaced_by_a_restored_one(
     work: Callable[[Any, asyncio.Event], Awaitable[None]],
 ) -> None:
-    async with fake_cluster(2) as nodes, client.connect([node.endpoint for node in nodes]) as kv:
+    async with fake_cluster(2) as nodes, aio.connect([node.endpoint for node in nodes]) as kv:
         begun = asyncio.Event()
         task = asyncio.ensure_future(work(kv, begun))
         async with asyncio.timeout(20):
@@ -71,7 +71,7 @@ async def test_waiting_calls_fail_when_the_cluster_is_replaced_by_a_restored_one
 
 
 async def test_a_lease_tells_why_it_was_lost() -> None:
-    async with fake_cluster() as [node], client.connect(node.endpoint) as kv:
+    async with fake_cluster() as [node], aio.connect(node.endpoint) as kv:
         lease = await kv.lease(1).__aenter__()
         await restore([node])
         async with asyncio.timeout(20):
@@ -84,7 +84,7 @@ async def test_one_unreachable_host_does_not_hide_a_cluster_mismatch() -> None:
     """It could still be of our cluster, but not for ever."""
     async with (
         fake_cluster(2) as nodes,
-        client.connect([node.endpoint for node in nodes]) as kv,
+        aio.connect([node.endpoint for node in nodes]) as kv,
         kv.watch("a/") as events,
     ):
         for node in nodes:
@@ -100,7 +100,7 @@ async def test_an_endpoint_of_another_cluster_does_not_end_a_watch_during_an_out
     """Somebody has named a node of a test system as well: our own may be away for as long as it likes."""
     async with fake_cluster() as [node], fake_cluster() as [other]:
         other.cluster = "c2"
-        async with client.connect([node.endpoint, other.endpoint]) as kv, kv.watch("a/") as events:
+        async with aio.connect([node.endpoint, other.endpoint]) as kv, kv.watch("a/") as events:
             before = other.accepted
             await node.stop()
             await asyncio.sleep(2 * endpoint_selection.STRANGERS_S)

@@ -7,7 +7,7 @@ from collections.abc import Awaitable
 
 import pytest
 
-from paxoskv import client
+from paxoskv import aio
 from paxoskv.client.transport.session import SILENT_S_MAX
 from paxoskv.errors import LoginFailed, Overloaded, Unavailable
 from paxoskv.net import protocol
@@ -17,12 +17,12 @@ from tests.support import eventually
 pytestmark = pytest.mark.core
 
 
-async def fall_quiet(kv: client.Client) -> None:
+async def fall_quiet(kv: aio.Client) -> None:
     await kv.put("k", "v")
     await asyncio.sleep(2 * SILENT_S_MAX)
 
 
-def burst(kv: client.Client, count: int = 20) -> asyncio.Future[list[object]]:
+def burst(kv: aio.Client, count: int = 20) -> asyncio.Future[list[object]]:
     return asyncio.gather(*(kv.put("k", str(number)) for number in range(count)), return_exceptions=True)
 
 
@@ -32,13 +32,13 @@ async def timed(call: Awaitable[object]) -> tuple[object, float]:
     return outcome, asyncio.get_running_loop().time() - began_s
 
 
-async def test_a_burst_sends_one_test_and_keeps_its_order(node: FakeNode, kv: client.Client) -> None:
+async def test_a_burst_sends_one_test_and_keeps_its_order(node: FakeNode, kv: aio.Client) -> None:
     await fall_quiet(kv)
     revisions = [result.revision for result in await burst(kv, 300)]
     assert (len(node.received("sync")), revisions) == (1, sorted(revisions))
 
 
-async def test_no_write_is_sent_before_the_test_has_passed(node: FakeNode, kv: client.Client) -> None:
+async def test_no_write_is_sent_before_the_test_has_passed(node: FakeNode, kv: aio.Client) -> None:
     """P25."""
     await fall_quiet(kv)
     node.plan["sync"].append(hold)
@@ -57,7 +57,7 @@ async def test_each_write_fails_at_its_own_deadline_with_the_reason(node: FakeNo
     assert [(type(error), round(took_s, 1)) for error, took_s in results] == [(Overloaded, one) for one in timeouts_s]
 
 
-async def test_the_others_go_on_when_the_testing_write_is_cancelled(node: FakeNode, kv: client.Client) -> None:
+async def test_the_others_go_on_when_the_testing_write_is_cancelled(node: FakeNode, kv: aio.Client) -> None:
     await fall_quiet(kv)
     node.plan["sync"].append(hold)
     first = asyncio.create_task(kv.put("k", "first"))
@@ -67,7 +67,7 @@ async def test_the_others_go_on_when_the_testing_write_is_cancelled(node: FakeNo
     assert len({result.revision for result in await puts}) == 20
 
 
-async def test_closing_tells_each_waiting_write_that_it_was_not_applied(node: FakeNode, kv: client.Client) -> None:
+async def test_closing_tells_each_waiting_write_that_it_was_not_applied(node: FakeNode, kv: aio.Client) -> None:
     await fall_quiet(kv)
     node.always["sync"] = hold
     puts = burst(kv.with_timeout(60))
@@ -78,7 +78,7 @@ async def test_closing_tells_each_waiting_write_that_it_was_not_applied(node: Fa
 
 async def test_one_refused_login_fails_the_whole_burst(node: FakeNode) -> None:
     node.always["login"] = raw(protocol.OK, "token")
-    async with client.connect(node.endpoint, user="ann", password="secret") as kv:
+    async with aio.connect(node.endpoint, user="ann", password="secret") as kv:
         await fall_quiet(kv)
         node.always["login"] = raw(protocol.DENIED, "wrong password", 0, 1)
         node.cut()

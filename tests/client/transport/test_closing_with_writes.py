@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from paxoskv import Lock, Queue, client
+from paxoskv import Lock, Queue, aio
 from paxoskv.client.client import CLOSE_S_MAX, GOODBYE_S
 from paxoskv.errors import LeaseLost, OutcomeUnknown, Unavailable
 from paxoskv.net import protocol
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.core
 MB = 1_000_000
 
 
-async def start_puts(kv: client.Client, count: int, size_bytes: int) -> asyncio.Future[list[object]]:
+async def start_puts(kv: aio.Client, count: int, size_bytes: int) -> asyncio.Future[list[object]]:
     puts = asyncio.gather(*(kv.put(f"{at}", bytes(size_bytes)) for at in range(count)), return_exceptions=True)
     await asyncio.sleep(0)
     return puts
@@ -29,7 +29,7 @@ async def start_puts(kv: client.Client, count: int, size_bytes: int) -> asyncio.
 @pytest.mark.parametrize("idle_s", [None, 0, 2], ids=["without a session", "busy", "idle"])
 async def test_writes_that_were_started_before_the_close_are_stored(node: FakeNode, count, size_bytes, idle_s):
     """P74."""
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await (kv.get("key") if idle_s is None else kv.put("key", "value"))
         await asyncio.sleep(idle_s or 0)
         puts = await start_puts(kv, count, size_bytes)
@@ -38,7 +38,7 @@ async def test_writes_that_were_started_before_the_close_are_stored(node: FakeNo
 
 
 async def test_the_session_outlasts_a_large_write_that_has_to_wait_at_the_node(node: FakeNode):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("key", "value")
         node.plan["put"].append(refuse(protocol.OVERLOADED, 200))
         puts = await start_puts(kv, 1, MB)
@@ -46,8 +46,8 @@ async def test_the_session_outlasts_a_large_write_that_has_to_wait_at_the_node(n
 
 
 async def test_a_lock_is_renewed_until_the_large_writes_are_answered_and_only_then_released(node: FakeNode):
-    loop, kv = asyncio.get_running_loop(), client.connect(node.endpoint)
-    async with kv, client.connect(node.endpoint) as other:
+    loop, kv = asyncio.get_running_loop(), aio.connect(node.endpoint)
+    async with kv, aio.connect(node.endpoint) as other:
         lock = Lock(kv, "lock", ttl_s=1)
         await lock.acquire()
         node.always["put"] = lambda *request: loop.call_later(1.2, serve, *request)
@@ -61,8 +61,8 @@ async def test_a_lock_is_renewed_until_the_large_writes_are_answered_and_only_th
 
 
 async def test_no_large_write_is_applied_after_the_release_even_if_it_is_late(node: FakeNode):
-    loop, kv = asyncio.get_running_loop(), client.connect(node.endpoint)
-    async with kv, client.connect(node.endpoint) as other:
+    loop, kv = asyncio.get_running_loop(), aio.connect(node.endpoint)
+    async with kv, aio.connect(node.endpoint) as other:
         await Lock(kv, "lock").acquire()
         node.always["put"] = node.always["close"] = hold
         puts = await start_puts(kv, 8, MB)
@@ -81,7 +81,7 @@ async def test_no_large_write_is_applied_after_the_release_even_if_it_is_late(no
 
 async def test_small_writes_and_a_lock_do_not_prolong_the_close(node: FakeNode):
     loop = asyncio.get_running_loop()
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await Lock(kv, "lock").acquire()
         node.always["put"] = node.always["revoke"] = node.always["close"] = hold
         puts = await start_puts(kv, 8, 30_000)
@@ -92,7 +92,7 @@ async def test_small_writes_and_a_lock_do_not_prolong_the_close(node: FakeNode):
 
 @pytest.mark.parametrize("cancelled", ["close", "waiter"])
 async def test_a_close_with_waiting_writes_leaves_no_lease_behind(node: FakeNode, cancelled):
-    async with client.connect(node.endpoint) as kv, client.connect(node.endpoint) as other:
+    async with aio.connect(node.endpoint) as kv, aio.connect(node.endpoint) as other:
         await Lock(kv, "own", ttl_s=60).acquire()
         async with Lock(other, "other", ttl_s=60):
             waiter = asyncio.create_task(Lock(kv, "other", ttl_s=60).acquire())
@@ -109,7 +109,7 @@ async def test_a_close_with_waiting_writes_leaves_no_lease_behind(node: FakeNode
 
 async def test_a_large_item_that_a_cancelled_get_puts_back_survives_the_wait_for_other_writes(node: FakeNode):
     loop = asyncio.get_running_loop()
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await Queue(kv, "queue").put(bytes(100_000))
         await Lock(kv, "lock").acquire()
         node.always["txn"] = node.always["put"] = lambda *request: loop.call_later(0.5, serve, *request)
@@ -118,14 +118,14 @@ async def test_a_large_item_that_a_cancelled_get_puts_back_survives_the_wait_for
         puts = await start_puts(kv, 1, MB)
         getting.cancel()
     await asyncio.gather(puts, getting, return_exceptions=True)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         assert await Queue(kv, "queue").size() == 1
 
 
 async def test_closing_does_not_wait_long_for_a_first_session(node: FakeNode):
     loop = asyncio.get_running_loop()
     node.always["open"] = hold
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         puts = await start_puts(kv, 1, 10)
         began_s = loop.time()
     assert loop.time() - began_s == pytest.approx(GOODBYE_S, abs=0.05)
@@ -141,7 +141,7 @@ async def test_a_task_that_keeps_writing_does_not_prolong_the_close(node: FakeNo
             while True:
                 await kv.put("key", bytes(MB))
 
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         writer = asyncio.create_task(keep_writing())
         await asyncio.sleep(0.25)
         began_s = loop.time()
@@ -151,7 +151,7 @@ async def test_a_task_that_keeps_writing_does_not_prolong_the_close(node: FakeNo
 
 async def test_a_cancelled_close_fails_the_waiting_writes_at_once(node: FakeNode):
     node.always["put"] = hold
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         puts = await start_puts(kv, 8, MB)
         await eventually(lambda: len(node.held) == 6)
         with pytest.raises(TimeoutError):
@@ -162,7 +162,7 @@ async def test_a_cancelled_close_fails_the_waiting_writes_at_once(node: FakeNode
 
 async def test_a_close_that_waits_for_large_writes_takes_no_item_from_a_queue(node: FakeNode):
     """At the exit, the thread that waits for the item would never get it."""
-    async with client.connect(node.endpoint) as kv, client.connect(node.endpoint) as other:
+    async with aio.connect(node.endpoint) as kv, aio.connect(node.endpoint) as other:
         await Lock(kv, "lock").acquire()
         getting = asyncio.create_task(Queue(kv, "queue").get())
         node.always["put"] = lambda near, request: (hold if len(request[2]) > MB else serve)(near, request)
@@ -175,7 +175,7 @@ async def test_a_close_that_waits_for_large_writes_takes_no_item_from_a_queue(no
 
 
 async def test_a_holder_that_stops_during_the_close_does_not_release_before_the_large_writes(node: FakeNode):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await (lock := Lock(kv, "lock")).acquire()
         node.always["put"] = hold
         puts = await start_puts(kv, 1, MB)
@@ -190,7 +190,7 @@ async def test_a_holder_that_stops_during_the_close_does_not_release_before_the_
 
 
 async def test_a_large_write_that_is_unsent_after_an_outage_is_not_sent_with_the_release(node: FakeNode):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await Lock(kv, "lock", ttl_s=60).acquire()
         await asyncio.sleep(2)  # The next writes first test the connection.
         await node.stop()
@@ -205,7 +205,7 @@ async def test_a_large_write_that_is_unsent_after_an_outage_is_not_sent_with_the
 
 @pytest.mark.parametrize("has_lock", [False, True])
 async def test_a_waiting_write_that_closing_refuses_says_so(node: FakeNode, has_lock):
-    async with client.connect(node.endpoint, timeout_s=30) as kv:
+    async with aio.connect(node.endpoint, timeout_s=30) as kv:
         lock = Lock(kv, "lock")
         await (lock.acquire() if has_lock else kv.put("key", "value"))
         node.always["put"] = hold

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-import paxoskv.client as client
+from paxoskv import aio
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.client.transport.login import PLAIN
 from paxoskv.client.transport.probe import Destination
@@ -42,21 +42,21 @@ WRONG_PORTS = {
 async def test_wrong_port_is_told_at_once(node: FakeNode, greeting: bytes) -> None:
     node.greeting = greeting
     with pytest.raises(ProtocolMismatch, match="check the port") as told:
-        async with client.connect(node.endpoint, timeout_s=30):
+        async with aio.connect(node.endpoint, timeout_s=30):
             pytest.fail("nobody to talk to")
     assert node.endpoint in str(told.value)
 
 
 async def test_one_wrong_port_among_good_ones_is_passed_over(trio: list[FakeNode]) -> None:
     trio[1].greeting = WRONG_PORTS["http"]
-    async with client.connect([trio[1].endpoint, trio[0].endpoint]) as kv:
+    async with aio.connect([trio[1].endpoint, trio[0].endpoint]) as kv:
         await kv.put("k", "v")
 
 
 async def test_refusal_is_told_with_its_reason(node: FakeNode) -> None:
     node.greeting = frame(protocol.encode(protocol.MAGIC, 0, "this node serves at most 4 connections"))
     with pytest.raises(Unavailable, match="refused: this node serves at most 4 connections"):
-        async with client.connect(node.endpoint, timeout_s=0.5):
+        async with aio.connect(node.endpoint, timeout_s=0.5):
             pytest.fail("nobody to talk to")
     assert node.accepted > 1, "a refusal may pass, so it is worth another try"
 
@@ -64,14 +64,14 @@ async def test_refusal_is_told_with_its_reason(node: FakeNode) -> None:
 async def test_refused_connections_are_reported_after_the_timeout(ports: PortLease) -> None:
     where = ",".join(f"127.0.0.1:{port}" for port in ports.take(2))
     with pytest.raises(Unavailable, match=r"no node answered within 0.5 s.*refused.*refused"):
-        async with client.connect(where, timeout_s=0.5):
+        async with aio.connect(where, timeout_s=0.5):
             pytest.fail("nobody to talk to")
 
 
 async def test_silent_listener_is_told_after_the_timeout(node: FakeNode) -> None:
     node.greeting = b""
     with pytest.raises(Unavailable, match="no welcome yet"):
-        async with client.connect(node.endpoint, timeout_s=0.3):
+        async with aio.connect(node.endpoint, timeout_s=0.3):
             pytest.fail("nobody to talk to")
 
 
@@ -82,13 +82,13 @@ async def test_full_accept_queue_counts_as_silence() -> None:
         listener.bind(("127.0.0.1", 0))
         listener.listen(1)
         with pytest.raises(Unavailable):
-            async with client.connect(f"127.0.0.1:{listener.getsockname()[1]}", timeout_s=0.3):
+            async with aio.connect(f"127.0.0.1:{listener.getsockname()[1]}", timeout_s=0.3):
                 pytest.fail("nobody to talk to")
 
 
 async def test_silent_first_node_does_not_use_up_the_timeout(trio: list[FakeNode]) -> None:
     trio[1].greeting = b""
-    async with client.connect([trio[1].endpoint, trio[0].endpoint], timeout_s=1.0) as kv:
+    async with aio.connect([trio[1].endpoint, trio[0].endpoint], timeout_s=1.0) as kv:
         await kv.get("k")
 
 
@@ -98,7 +98,7 @@ async def test_a_long_silence_of_all_nodes_is_over_soon_after_they_answer(trio: 
     greetings = [(node, node.greeting) for node in trio]
     for node in trio:
         node.greeting = b""
-    entering = asyncio.create_task(client.connect([node.endpoint for node in trio], timeout_s=600).open())
+    entering = asyncio.create_task(aio.connect([node.endpoint for node in trio], timeout_s=600).open())
     await eventually(lambda: trio[0].accepted > 10, 500)
     for node, greeting in greetings:
         node.greeting = greeting
@@ -116,7 +116,7 @@ async def test_a_distant_client_gets_a_connection_and_answers(node: FakeNode, mo
 
     monkeypatch.setattr(node, "on_hello", lambda *hello: loop.call_later(0.7, welcome, *hello))
     node.always["get"] = answer_late
-    async with client.connect(node.endpoint, timeout_s=1.5) as kv:
+    async with aio.connect(node.endpoint, timeout_s=1.5) as kv:
         await kv.get("k")
     assert len(node.received("get")) == 1, "a connection is given up for a silence that is longer than its greeting"
 
@@ -134,7 +134,7 @@ async def test_each_round_without_a_welcome_waits_longer_than_the_last(
 
     monkeypatch.setattr("paxoskv.client.transport.endpoint_selection.StallAwareTimeout", patience)
     node.greeting = b""
-    entering = asyncio.create_task(client.connect(node.endpoint, timeout_s=PATIENCE_S).open())
+    entering = asyncio.create_task(aio.connect(node.endpoint, timeout_s=PATIENCE_S).open())
     await eventually(lambda: len(waits_s) >= 3, PATIENCE_S)
     entering.cancel()
     await asyncio.wait([entering])
@@ -148,7 +148,7 @@ async def test_a_silent_address_of_a_host_does_not_hide_the_others(
     hosts = [Target(socket.AF_INET, (host, node.port)) for host in ("127.0.0.2", "127.0.0.1")]
     monkeypatch.setattr("paxoskv.net.dialling._resolve", lambda host, port: hosts)
     await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.2", node.port)
-    async with client.connect(f"node.example:{node.port}", timeout_s=PATIENCE_S) as kv:
+    async with aio.connect(f"node.example:{node.port}", timeout_s=PATIENCE_S) as kv:
         await kv.put("k", "v")
     assert node.accepted == 1
 
@@ -159,14 +159,14 @@ async def test_unresolvable_host_is_unavailable(monkeypatch: pytest.MonkeyPatch)
     )  # asks no server
     for host in ("no-such-host.invalid", "a..b"):
         with pytest.raises(Unavailable, match=host.replace(".", r"\.")):
-            async with client.connect(f"{host}:7301", timeout_s=0.3):
+            async with aio.connect(f"{host}:7301", timeout_s=0.3):
                 pytest.fail("nobody to talk to")
 
 
 @pytest.mark.asyncio_client
 async def test_cancelled_entering_leaves_nothing_behind(node: FakeNode) -> None:
     node.greeting = b""
-    entering = asyncio.create_task(client.connect(node.endpoint).__aenter__())
+    entering = asyncio.create_task(aio.connect(node.endpoint).__aenter__())
     await eventually(lambda: node.connections)
     entering.cancel()
     await asyncio.wait([entering])
@@ -175,21 +175,21 @@ async def test_cancelled_entering_leaves_nothing_behind(node: FakeNode) -> None:
 
 
 async def test_status_of_a_named_node_needs_no_client(node: FakeNode) -> None:
-    assert (await client.node_status(node.endpoint))["role"] == "leader"
+    assert (await aio.node_status(node.endpoint))["role"] == "leader"
     await eventually(lambda: not node.connections, what="its connection is closed")
 
 
 async def test_status_of_a_node_that_cannot_answer_is_unavailable(node: FakeNode, ports: PortLease) -> None:
     with pytest.raises(Unavailable, match="refused"):
-        await client.node_status(f"127.0.0.1:{ports.take(1)[0]}")
+        await aio.node_status(f"127.0.0.1:{ports.take(1)[0]}")
     node.plan["status"] += [hold, refuse(protocol.UNAVAILABLE)]
     with pytest.raises(Unavailable, match="no answer within"):
-        await client.node_status(node.endpoint, timeout_s=0.1)
+        await aio.node_status(node.endpoint, timeout_s=0.1)
     with pytest.raises(Unavailable, match="scripted refusal"):
-        await client.node_status(node.endpoint)
+        await aio.node_status(node.endpoint)
     node.greeting = WRONG_PORTS["http"]
     with pytest.raises(ProtocolMismatch):
-        await client.node_status(node.endpoint)
+        await aio.node_status(node.endpoint)
 
 
 @pytest.mark.parametrize(
@@ -199,7 +199,7 @@ async def test_a_malformed_status_raises_unavailable(node: FakeNode, fields: obj
     """H1: `paxoskv status` relies on it, whatever answers at the endpoint."""
     node.plan["status"].append(raw(protocol.OK, fields))
     with pytest.raises(Unavailable, match=r"a status is a map|invalid answer"):
-        await client.node_status(node.endpoint)
+        await aio.node_status(node.endpoint)
 
 
 async def test_a_cancelled_wait_does_not_disturb_the_closing_of_a_connection(node: FakeNode) -> None:

@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from paxoskv import OutcomeUnknown, Unavailable, client
+from paxoskv import OutcomeUnknown, Unavailable, aio
 from paxoskv.client.transport import reply_validation, session_numbers
 from paxoskv.kv import commands
 from tests.client.fake import apply_and_drop, hold
@@ -23,7 +23,7 @@ async def exhaust(kv):
 
 
 async def test_the_write_after_the_last_number_opens_a_session_and_closes_the_old_one(node):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await exhaust(kv)
         assert [(await kv.incr("count")).value for _ in range(3)] == [1, 2, 3]
         assert [command[1] for command in node.commands("incr")] == [1, 2, 2]
@@ -31,14 +31,14 @@ async def test_the_write_after_the_last_number_opens_a_session_and_closes_the_ol
 
 
 async def test_closing_the_client_closes_an_exhausted_session(node):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await exhaust(kv)
         await kv.put("last", "v")
     assert (node.store.session_count, node.store.machine.sessions) == (1, 0)
 
 
 async def test_the_last_write_of_a_session_still_gets_its_lost_answer(node):
-    async with client.connect(node.endpoint, timeout_s=60) as kv:
+    async with aio.connect(node.endpoint, timeout_s=60) as kv:
         await exhaust(kv)
         node.plan["incr"] += [apply_and_drop, hold]
         last = asyncio.create_task(kv.incr("count"))
@@ -51,7 +51,7 @@ async def test_the_last_write_of_a_session_still_gets_its_lost_answer(node):
 
 @pytest.mark.asyncio_client
 async def test_a_write_that_cannot_wait_for_the_old_session_is_not_applied(node):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await exhaust(kv)
         node.plan["put"].append(hold)
         last = asyncio.create_task(kv.put("k", "last"))
@@ -67,7 +67,7 @@ async def test_a_write_that_cannot_wait_for_the_old_session_is_not_applied(node)
 @pytest.mark.asyncio_client
 @pytest.mark.parametrize("is_reopened", [False, True])
 async def test_a_write_in_doubt_cannot_run_after_the_first_write_of_the_next_session(node, is_reopened):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await exhaust(kv)
         node.plan["put"].append(hold)
         with pytest.raises(OutcomeUnknown):
@@ -85,7 +85,7 @@ async def test_a_write_in_doubt_cannot_run_after_the_first_write_of_the_next_ses
 async def test_a_burst_runs_each_write_once_across_many_sessions(node, monkeypatch):
     draw_steps(monkeypatch)
     monkeypatch.setattr(session_numbers, "EXHAUSTED_ABOVE", 299)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         counts = await asyncio.gather(*(kv.incr("count") for _ in range(1400)))
         assert sorted(count.value for count in counts) == list(range(1, 1401))
         assert (node.store.session_count, node.store.machine.sessions) == (5, 1)
@@ -99,7 +99,7 @@ async def test_a_write_that_does_not_wait_draws_one_step_and_is_encoded_once(nod
         encoded.append(seq)
         return commands.put(session, seq, acked, b"k", b"v")
 
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         draw_steps(monkeypatch)
         await kv.put("k", "v")
         draw_steps(monkeypatch, 100, 20)

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 import pytest
 
-from paxoskv import LeaseLost, Lock, LoginFailed, Unavailable, client
+from paxoskv import LeaseLost, Lock, LoginFailed, Unavailable, aio
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.transport.connection import dial
 from paxoskv.client.transport.login import Login, Security
@@ -45,7 +45,7 @@ def file(node, tmp_path, monkeypatch):
 
 
 async def test_a_refused_password_is_read_again_from_its_file(node, file, monkeypatch):
-    async with client.connect() as kv:
+    async with aio.connect() as kv:
         monkeypatch.chdir("/")
         file.write_text("second\n")
         tried = accept_only(node, "second")
@@ -55,7 +55,7 @@ async def test_a_refused_password_is_read_again_from_its_file(node, file, monkey
 
 @pytest.mark.parametrize("change", ["none", "deleted", "emptied", "pipe"])
 async def test_a_file_without_a_new_password_causes_no_further_attempt(node, file, change):
-    async with client.connect() as kv:
+    async with aio.connect() as kv:
         if change != "none":
             file.unlink()
         {"emptied": file.touch, "pipe": lambda: os.mkfifo(file)}.get(change, list)()
@@ -70,7 +70,7 @@ async def test_a_file_without_a_new_password_causes_no_further_attempt(node, fil
 async def test_a_slow_login_is_named_as_the_step_that_did_not_finish(node, timeout_s, wait):
     node.always["login"] = lambda *_: setattr(node, "greeting", b"" if timeout_s < 10 else None)  # Later attempts hang.
     with pytest.raises(Unavailable, match="no answer to the login") as told:
-        async with client.connect(node.endpoint, user="ana", password="secret", timeout_s=timeout_s, wait=wait) as kv:
+        async with aio.connect(node.endpoint, user="ana", password="secret", timeout_s=timeout_s, wait=wait) as kv:
             await kv.get("k")
     assert "welcome" not in str(told.value)
     assert "no node answered" not in str(told.value)
@@ -85,7 +85,7 @@ async def test_a_login_that_is_under_way_does_not_hide_the_last_reason_of_the_no
     node.always["login"] = hold
     endpoints = [node.endpoint, silent.endpoint]
     with pytest.raises(Unavailable, match="the last reason") as told:
-        async with client.connect(endpoints, user="ana", password="secret", timeout_s=9, wait=wait) as kv:
+        async with aio.connect(endpoints, user="ana", password="secret", timeout_s=9, wait=wait) as kv:
             await kv.get("k")
     assert node.held
     assert "no node answered" not in str(told.value)
@@ -94,7 +94,7 @@ async def test_a_login_that_is_under_way_does_not_hide_the_last_reason_of_the_no
 async def test_a_silent_port_is_not_said_to_owe_a_welcome_before_the_tls_handshake():
     await asyncio.get_running_loop().create_server(asyncio.Protocol, "127.0.0.1", 1)
     with pytest.raises(Unavailable, match="no answer to the TLS handshake"):
-        await client.connect("127.0.0.1:1", ssl=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout_s=2).open()
+        await aio.connect("127.0.0.1:1", ssl=ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), timeout_s=2).open()
 
 
 @pytest.mark.parametrize("step", ["welcome", "answer to the login"])
@@ -112,12 +112,12 @@ async def test_an_attempt_that_has_failed_is_not_said_to_be_waiting(trio):
     silent.greeting = b""
     refusing.greeting = frame(protocol.encode(protocol.MAGIC, 0, "too many clients"))
     with pytest.raises(Unavailable, match=f"{refusing.endpoint}: refused: too many clients"):
-        await client.connect([silent.endpoint, refusing.endpoint], user="ana", password="secret", timeout_s=3).open()
+        await aio.connect([silent.endpoint, refusing.endpoint], user="ana", password="secret", timeout_s=3).open()
 
 
 async def test_work_that_outlasts_its_client_logs_in_again_to_release_its_lock(node, file):
     with suppress(LeaseLost):
-        async with client.connect() as kv, Lock(kv, "name"):
+        async with aio.connect() as kv, Lock(kv, "name"):
             await kv.close()
             tried = accept_only(node, "first")
     assert (tried, node.store.machine.leases) == (["token", "first"], 0)

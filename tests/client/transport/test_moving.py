@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxoskv import client
+from paxoskv import aio
 from paxoskv.client.client import SILENCE_S_MAX
 from paxoskv.client.transport.session import SILENT_S_MAX
 from paxoskv.errors import SessionExpired
@@ -31,7 +31,7 @@ async def put_before_a_move(kv, trio, *, leader, idle_s=2 * SILENT_S_MAX):
 
 
 async def test_a_write_under_an_expired_session_gets_the_answer_of_its_follower_before_the_client_moves(trio):
-    async with client.connect(trio[0].endpoint) as kv:
+    async with aio.connect(trio[0].endpoint) as kv:
         putting = await put_before_a_move(kv, trio, leader=2)
         trio[0].store.expire_sessions()
         await asyncio.sleep(0.3)
@@ -42,7 +42,7 @@ async def test_a_write_under_an_expired_session_gets_the_answer_of_its_follower_
 
 
 async def test_the_outcome_is_unknown_if_that_follower_never_answers(trio):
-    async with client.connect(trio[0].endpoint) as kv:
+    async with aio.connect(trio[0].endpoint) as kv:
         putting = await put_before_a_move(kv, trio, leader=2)
         trio[0].store.expire_sessions()
         with pytest.raises(SessionExpired):
@@ -53,12 +53,12 @@ async def test_the_outcome_is_unknown_if_that_follower_never_answers(trio):
     ("leader", "idle_s"), [(1, 2), (0, 2), (2, 0.1)], ids=["deposed", "stepped down", "no silence"]
 )
 async def test_no_other_write_delays_the_move(trio, leader, idle_s):
-    async with client.connect(trio[0].endpoint) as kv:
+    async with aio.connect(trio[0].endpoint) as kv:
         assert await asyncio.wait_for(await put_before_a_move(kv, trio, leader=leader, idle_s=idle_s), 0.005)
 
 
 async def test_a_busy_client_encodes_a_write_once_after_a_move(trio, monkeypatch):
-    async with client.connect(trio[0].endpoint) as kv:
+    async with aio.connect(trio[0].endpoint) as kv:
         trio[1].plan["put"].append(hold)
         putting = await put_before_a_move(kv, trio, leader=1, idle_s=0)
         await eventually(lambda: trio[1].held)

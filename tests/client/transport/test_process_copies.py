@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from paxoskv import Lock, OutcomeUnknown, SessionExpired, Unavailable, client
+from paxoskv import Lock, OutcomeUnknown, SessionExpired, Unavailable, aio
 from paxoskv.kv import replies
 from paxoskv.kv.limits import KvLimits
 from tests.client.fake import FakeStore, apply_and_drop, drop, hold, serve
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.core, pytest.mark.usefixtures("each_client")]
 async def copies(node, each_client):
     """Three clients with the same session and numbers. As in a fresh copy, nothing has told them of any change."""
     async with AsyncExitStack() as stack:
-        clients = [await stack.enter_async_context(client.connect(node.endpoint, timeout_s=60)) for _ in range(3)]
+        clients = [await stack.enter_async_context(aio.connect(node.endpoint, timeout_s=60)) for _ in range(3)]
         for kv in clients:
             await kv.incr("starts")
         for kv in clients[1:]:
@@ -125,7 +125,7 @@ async def test_a_copy_can_write_when_the_replies_to_others_have_filled_the_sessi
 
 async def test_a_full_session_admits_its_oldest_write_across_a_gap(node):
     node.store = FakeStore(KvLimits(session_replies_max=2))
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         node.plan["put"].append(hold)
         oldest = asyncio.create_task(kv.put("oldest", "v"))
         await eventually(lambda: node.held)
@@ -174,7 +174,7 @@ async def test_among_lost_requests_and_answers_no_write_is_lost_or_runs_twice_or
 @pytest.mark.asyncio_client
 async def test_a_reconnect_costs_no_commit_and_a_close_waits_for_the_next_write(node):
     loop = asyncio.get_running_loop()
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("key", "old")
         for name in ("open", "close", "put"):
             node.always[name] = lambda *request: loop.call_later(0.2, serve, *request)

@@ -7,8 +7,7 @@ from functools import partial
 
 import pytest
 
-import paxoskv.client as client
-from paxoskv import Lock, PeriodicJob, Queue
+from paxoskv import Lock, PeriodicJob, Queue, aio
 from paxoskv.errors import OutcomeUnknown, QuotaExceeded
 from paxoskv.net import protocol
 from tests.client.fake import hold, refuse
@@ -24,7 +23,7 @@ def over_quota(connection, request, status=protocol.NOT_CHANGED):
 @pytest.mark.parametrize("status", [protocol.NOT_CHANGED, protocol.DISK_FULL])
 async def test_a_write_to_a_full_store_fails_without_a_retry(node, status):
     node.always["put"] = partial(over_quota, status=status)
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         with pytest.raises(QuotaExceeded, match="the store is full"):
             await kv.put("k", "v")
     assert len(node.received("put")) == 1
@@ -45,14 +44,14 @@ async def test_a_refused_write_is_freed_without_a_garbage_collection(node, kv):
 
 async def test_a_refused_retry_of_a_write_that_may_have_run_has_an_unknown_outcome(node):
     node.plan["put"].extend([refuse(protocol.OUTCOME_UNKNOWN), over_quota])
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         with pytest.raises(OutcomeUnknown, match="the store is full"):
             await kv.put("k", "v")
 
 
 async def test_a_timed_wait_for_a_lock_names_the_quota(node):
     node.always["acquire"] = over_quota
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         with pytest.raises(QuotaExceeded):
             await Lock(kv, "job").acquire(timeout_s=0.01)
 
@@ -82,7 +81,7 @@ async def test_a_job_that_has_run_is_recorded_when_there_is_room(node, kv):
 
 
 async def test_an_idle_client_confirms_a_large_reply(node):
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", bytes(5000))
         await kv.put("k", "v", previous=True)
         assert node.store.machine.reply_bytes == 5000

@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 
 import pytest
 
-import paxoskv.client as client
+from paxoskv import aio
 from paxoskv.client.transport.connection import LOGIN_TIMEOUT_S
 from paxoskv.errors import DiskFull, LoginFailed, PaxoskvError, Unavailable
 from paxoskv.net import protocol
@@ -24,7 +24,7 @@ def connect(nodes: list[FakeNode], **options: str):
     """Connect to the first node. No node names a leader, so that only refusals move the client."""
     for node in nodes:
         node.leader = 0
-    return client.connect([node.endpoint for node in nodes], timeout_s=30, **options)
+    return aio.connect([node.endpoint for node in nodes], timeout_s=30, **options)
 
 
 @pytest.mark.parametrize("refused", ["get", "watch"])
@@ -54,7 +54,7 @@ async def test_a_login_that_fails_during_a_search_is_reported_and_not_repeated(n
 
 async def test_a_lock_is_renewed_while_the_client_dials_silent_nodes(trio: list[FakeNode]) -> None:
     behind, *others = trio
-    async with connect(trio) as kv, client.Lock(kv, "lock", ttl_s=1) as lock:
+    async with connect(trio) as kv, aio.Lock(kv, "lock", ttl_s=1) as lock:
         for other in others:
             other.greeting = b""
         behind.always["get"] = UNAVAILABLE
@@ -344,7 +344,7 @@ async def test_a_load_balancer_is_dialled_again_when_it_has_led_to_a_silent_node
         node.leader = 0
     loop = asyncio.get_running_loop()
     with closing(await loop.create_server(lambda: FakeConnection(next(turns)), "127.0.0.1", balancer.port)):
-        async with client.connect(balancer.endpoint) as kv:
+        async with aio.connect(balancer.endpoint) as kv:
             began_s = loop.time()
             await kv.get("k")
             assert loop.time() - began_s > 1.5, "the present node is not dialled without a pause"

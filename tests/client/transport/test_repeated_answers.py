@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-import paxoskv.client as client
+from paxoskv import aio
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from tests.client.fake import BALLOT, FakeConnection, FakeNode, Request, hold, serve
@@ -27,7 +27,7 @@ def serve_twice(connection: FakeConnection, request: Request) -> None:
 
 async def test_a_refusal_that_comes_twice_is_one_refusal(node: FakeNode) -> None:
     """Counted twice, it would end two pauses, after each of which the request is sent again."""
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         node.plan["put"] += [refuse_twice, hold]
         put = asyncio.create_task(kv.put("k", "v"))
         await asyncio.sleep(0.5)
@@ -37,7 +37,7 @@ async def test_a_refusal_that_comes_twice_is_one_refusal(node: FakeNode) -> None
 
 
 async def test_an_answer_that_comes_twice_is_one_answer(node: FakeNode) -> None:
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         node.plan["put"].append(serve_twice)
         first = await kv.put("a", "1")
         second = await kv.put("b", "2")

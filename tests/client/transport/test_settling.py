@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from paxoskv import client
+from paxoskv import aio
 from paxoskv.errors import SessionExpired, Unavailable
 from tests.client.fake import hold
 from tests.client.mishaps import left_open
@@ -44,7 +44,7 @@ async def test_a_later_write_neither_waits_nor_settles_while_an_older_one_is_ope
 async def test_another_client_settles_a_conditional_write_by_making_its_condition_false(node, kv):
     revision = (await kv.put("k", "first")).revision
     apply_late = await left_open(node, kv.cas("k", "late", revision=revision))
-    async with client.connect(node.endpoint) as other:
+    async with aio.connect(node.endpoint) as other:
         assert await other.cas("k", "newer", revision=revision)
     apply_late()
     assert (await kv.get("k")).value == b"newer"
@@ -56,7 +56,7 @@ async def test_another_client_cannot_settle_a_plain_write(node, kv, write, final
     name, *arguments = write
     revision = (await kv.put("k", "1")).revision
     apply_late = await left_open(node, getattr(kv, name)(*arguments))
-    async with client.connect(node.endpoint) as other:
+    async with aio.connect(node.endpoint) as other:
         assert await other.cas("k", "2", revision=revision)
     apply_late()
     assert (await kv.get("k")).value == final
@@ -76,7 +76,7 @@ async def test_a_read_settles_a_write_whose_session_has_expired(node, kv):
 
 async def test_settling_waits_for_a_release_that_the_client_retries_in_the_background(node, kv):
     """The program has seen all its calls end, and cannot know of that older write."""
-    lock = client.Lock(kv, "lock")
+    lock = aio.Lock(kv, "lock")
     await lock.acquire()
     node.always["revoke"] = hold
     with pytest.raises(TimeoutError):

@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from paxoskv import client, sync
+from paxoskv import aio, sync
 from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.session import CONFIRM_S, LARGE_REPLY_BYTES
 from paxoskv.errors import AnotherCluster, OutcomeUnknown, SessionExpired, Unavailable
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.core
 
 async def closed_in_doubt(node, writes_before=0):
     """Return a client that could not close its session, and a function that applies its last write."""
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         for _ in range(writes_before):
             await kv.put("other", "v")
         apply_late = await left_open(node, kv.put("k", "late"))
@@ -65,7 +65,7 @@ async def test_settling_is_unavailable_until_the_old_session_has_ended(node):
 @pytest.mark.parametrize("answer", [hold, reply(replies.TOO_MANY_REPLIES)], ids=["silence", "no room"])
 async def test_a_write_that_closing_has_cut_short_is_settled(node, answer):
     node.always |= {"put": hold, "close": answer}
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         writing = asyncio.create_task(kv.put("k", "late"))
         await eventually(lambda: node.held)
     with pytest.raises(OutcomeUnknown):
@@ -79,7 +79,7 @@ async def test_a_write_that_closing_has_cut_short_is_settled(node, answer):
 
 async def test_a_session_without_a_write_in_doubt_is_left_to_expire(node):
     node.always["close"] = hold
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.put("k", "v")
     async with kv:
         await kv.settle()
@@ -114,7 +114,7 @@ async def test_the_number_is_not_closed_in_a_cluster_that_was_founded_again(node
 async def test_the_number_is_not_closed_after_a_watch_has_noticed_a_new_cluster(node):
     kv, _ = await closed_in_doubt(node, writes_before=2)
     async with kv, kv.watch("k") as watch:
-        async with client.connect(node.endpoint) as other:
+        async with aio.connect(node.endpoint) as other:
             await put_and_see(other, watch, 1)
         node.payloads.clear()
         found_again(node)
@@ -145,7 +145,7 @@ async def test_the_blocking_client_ends_its_old_session(node):
 async def as_in_a_child(kv, monkeypatch):
     """Enter an open client as a forked child does. Return the parts that its parent goes on using."""
     parts = kv._parts
-    monkeypatch.setattr(client.client, "_INHERITED", [])
+    monkeypatch.setattr("paxoskv.client.client._INHERITED", [])
     monkeypatch.setattr(parts, "pid", os.getpid() + 1)
     kv._leave_to_parent()
     await kv.open()

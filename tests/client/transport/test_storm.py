@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-import paxoskv.client as client
+from paxoskv import aio
 from paxoskv.errors import OutcomeUnknown, Overloaded, Unavailable
 from paxoskv.net import protocol
 from tests.client.fake import (
@@ -60,7 +60,7 @@ async def test_outcomes_are_true_and_nothing_is_applied_twice(trio: list[FakeNod
         node.point_to(node)
     outcomes: dict[bytes, type[Exception] | None] = {}
 
-    async def write(kv: client.Client, key: bytes) -> None:
+    async def write(kv: aio.Client, key: bytes) -> None:
         try:
             await kv.put(key, "v")
         except (Unavailable, Overloaded, OutcomeUnknown) as error:
@@ -68,7 +68,7 @@ async def test_outcomes_are_true_and_nothing_is_applied_twice(trio: list[FakeNod
         else:
             outcomes[key] = None
 
-    async with client.connect([node.endpoint for node in trio], timeout_s=0.6, max_in_flight=8) as kv:
+    async with aio.connect([node.endpoint for node in trio], timeout_s=0.6, max_in_flight=8) as kv:
         for turn in range(4):
             await asyncio.gather(*(write(kv, b"%d/%d" % (turn, number)) for number in range(12)))
     for node in trio:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 
-from paxoskv import Client, client
+from paxoskv import Client, aio
 from paxoskv.net import protocol
 from tests.client import serving
 from tests.client.fake import FakeConnection, FakeNode, Request, hold, refuse, serve
@@ -98,7 +98,7 @@ async def test_a_follower_that_refuses_large_writes_is_left_only_when_it_serves_
     """The leader is out of reach. A move to the other follower would send all open writes again."""
     leader, busy, other = trio
     await leader.stop()
-    async with client.connect([busy.endpoint, other.endpoint]) as kv:
+    async with aio.connect([busy.endpoint, other.endpoint]) as kv:
         await kv.put("key", VALUE)
         if other.received("put"):
             busy, other = other, busy

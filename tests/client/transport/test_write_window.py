@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from paxoskv import Client, Lock, client
+from paxoskv import Client, Lock, aio
 from paxoskv.client.transport.request import Request
 from paxoskv.client.transport.request_multiplexer import TIMER_RESOLUTION_S
 from paxoskv.client.transport.write_window import Waiting, Window
@@ -294,7 +294,7 @@ async def test_the_writes_that_wait_for_a_new_session_go_on_together(kv: Client)
 @pytest.mark.parametrize("turns", [1, 2])
 async def test_a_close_fails_the_write_that_opens_the_session_and_forbids_later_ones(node: FakeNode, turns):
     node.always["open"] = hold
-    async with client.connect(node.endpoint) as kv:
+    async with aio.connect(node.endpoint) as kv:
         await kv.get("key")
         put = asyncio.create_task(kv.put("a", "1"))
         for _ in range(turns):
@@ -318,12 +318,12 @@ async def test_ended_waits_are_forgotten_behind_one_that_lasts():
 
 
 async def test_refused_uploads_do_not_hold_up_a_lock_of_a_client_with_a_small_max_in_flight(node):
-    async with client.connect(node.endpoint, max_in_flight=4) as kv:
+    async with aio.connect(node.endpoint, max_in_flight=4) as kv:
         await kv.put("key", "value")
         node.always["put"] = refuse(protocol.OVERLOADED, 200)
         patient = kv.with_timeout(30)
         puts = asyncio.gather(*(patient.put(f"{at}", bytes(100_000)) for at in range(4)), return_exceptions=True)
         await asyncio.sleep(0.1)
-        async with client.Lock(kv, "lock") as lock:
+        async with aio.Lock(kv, "lock") as lock:
             assert lock.is_held
     await puts

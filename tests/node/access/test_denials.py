@@ -8,7 +8,7 @@ from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.access import audit
-from paxoskv.node.read_executor import Reading
+from paxoskv.node.reads.executor import Reading
 from paxoskv.node.replication.upgrade import Upgrade
 from paxoskv.node.request_types import Caller, Refusal, ShortCall
 from tests.kv.users import LIMITS

@@ -10,10 +10,10 @@ from paxoskv.kv import commands, operations as ops, permissions as actions, repl
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.members import LEARNER, VOTER
 from paxoskv.kv.permissions import Permissions
-from paxoskv.kv.queue_keys import QueueLayout
+from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from paxoskv.kv.validation import admit_own
 from paxoskv.net import protocol
-from paxoskv.net.peer_handshake import Announcement
+from paxoskv.net.peers.handshake import Announcement
 from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.keys.quota import LOG_S
 from paxoskv.node.peers.mesh import PeerSink

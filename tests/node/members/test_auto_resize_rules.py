@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member
-from paxoskv.net.join_request_messages import OFFER, Offer, decode_offer, digest_token, is_other_token
-from paxoskv.net.peer_handshake import PEER_MAGIC
+from paxoskv.net.peers.handshake import PEER_MAGIC
+from paxoskv.net.peers.join_request_messages import OFFER, Offer, decode_offer, digest_token, is_other_token
 from paxoskv.net.protocol import ProtocolError, encode
 from paxoskv.node.members import auto_resize_rules
 from paxoskv.node.members.auto_resize_rules import (

@@ -12,7 +12,7 @@ from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.snapshots.snapshot import BadSnapshot
 from paxoskv.kv.state.initial_state import Founding
 from paxoskv.kv.state_machine import Machine
-from paxoskv.net.peer_handshake import Incarnation, InitialState, Refused, RosterSnapshot, decode_hello
+from paxoskv.net.peers.handshake import Incarnation, InitialState, Refused, RosterSnapshot, decode_hello
 from paxoskv.node.peers.founding_state_check import FoundingMembers
 from paxoskv.node.peers.roster import Roster
 from tests.node.altered import reloaded

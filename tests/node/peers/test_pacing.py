@@ -7,8 +7,9 @@ from dataclasses import replace
 import pytest
 
 from paxoskv.internal import tcp_progress
-from paxoskv.net import peer_link, protocol
-from paxoskv.net.paxos_codec import encode
+from paxoskv.net import protocol
+from paxoskv.net.peers import link
+from paxoskv.net.peers.paxos_codec import encode
 from paxoskv.paxos.messages import PreVote
 from tests.node.peers.meshes import Node, Peer
 from tests.nodes import PATIENCE_S, Running, config_in
@@ -50,8 +51,8 @@ async def test_a_lost_packet_paces_the_connection_without_limiting_its_rate(node
 @pytest.mark.linux
 async def test_only_a_connection_that_has_lost_a_packet_is_paced(node: Node, peer: Peer, monkeypatch):
     repeated = 0
-    monkeypatch.setattr(peer_link, "repeated_packets", lambda _: repeated)
-    monkeypatch.setattr(peer_link, "LOSSY_S", 0.0)
+    monkeypatch.setattr(link, "repeated_packets", lambda _: repeated)
+    monkeypatch.setattr(link, "LOSSY_S", 0.0)
     assert not is_paced(node)
     repeated = 1
     assert is_paced(node)
@@ -74,8 +75,8 @@ async def test_a_connection_stays_as_it_is_if_the_kernel_refuses_to_pace_it(node
 
 async def test_leader_and_follower_notice_a_loss_without_any_request(tmp_path, ports, monkeypatch):
     paced_ports = set()
-    monkeypatch.setattr(peer_link, "repeated_packets", lambda _: 1)
-    monkeypatch.setattr(peer_link, "pace_packets", lambda one: paced_ports.add(one.get_extra_info("peername")[1]))
+    monkeypatch.setattr(link, "repeated_packets", lambda _: 1)
+    monkeypatch.setattr(link, "pace_packets", lambda one: paced_ports.add(one.get_extra_info("peername")[1]))
     first = config_in(tmp_path, ports, members=2)
     [port] = ports.take(1)
     addresses = {"listen_client": f"{LOOPBACK}:{port}", "listen_peer": first.cluster[2]}

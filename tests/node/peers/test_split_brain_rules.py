@@ -6,8 +6,8 @@ import pytest
 from hypothesis import assume, given, strategies as st
 from msgspec.structs import replace
 
+from paxoskv.net.peers.split_brain_messages import NodeIdentity, decode_standing
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.net.split_brain_messages import NodeIdentity, decode_standing
 from paxoskv.node.peers.split_brain_rules import are_rivals, is_stranded, loser
 
 pytestmark = pytest.mark.core

@@ -14,7 +14,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.peer_handshake import Refused, RosterSnapshot
+from paxoskv.net.peers.handshake import Refused, RosterSnapshot
 from paxoskv.net.protocol import encode
 from paxoskv.node.config import settings
 from paxoskv.node.peers.handshake import REMOVED_REMEDY

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from paxoskv.kv.members import FORMER, LEARNER, MEMBERS_MAX, VOTER, Member, MembersChange
-from paxoskv.net.peer_handshake import RosterSnapshot
+from paxoskv.net.peers.handshake import RosterSnapshot
 from paxoskv.node.peers.roster import Roster
 from paxoskv.node.replication.reconfiguration_planner import (
     ADD,

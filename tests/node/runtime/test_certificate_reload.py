@@ -16,10 +16,10 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 
 from paxoskv.cli.security.certificate_authority import Authority
-from paxoskv.net import tls
-from paxoskv.net.certificate_names import UNKNOWN_NODE, cluster_of, names_a_node
-from paxoskv.net.peer_handshake import Refused
-from paxoskv.net.tls import BadCertificates, Files, client_side
+from paxoskv.net.peers.handshake import Refused
+from paxoskv.net.tls import contexts
+from paxoskv.net.tls.certificate_names import UNKNOWN_NODE, cluster_of, names_a_node
+from paxoskv.net.tls.contexts import BadCertificates, Files, client_side
 from paxoskv.node.runtime import certificate_reload
 from paxoskv.node.runtime.certificate_reload import MEMBERS_HOST, Credentials, TlsSettings
 from tests.certificates import Certificates, Company
@@ -157,7 +157,7 @@ async def test_a_renewed_certificate_is_taken_up_when_it_becomes_readable(
     place: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """R34: it came with `umask 077`, and `chmod` changes neither its content nor its time."""
-    real, is_readable = tls.small_file, False
+    real, is_readable = contexts.small_file, False
 
     def small_file(file: Path):
         if not is_readable:
@@ -166,7 +166,7 @@ async def test_a_renewed_certificate_is_taken_up_when_it_becomes_readable(
 
     async with Server(place) as server:
         before = await server.serial()
-        monkeypatch.setattr(tls, "small_file", small_file)
+        monkeypatch.setattr(contexts, "small_file", small_file)
         Authority(place).renew("node-1", 5)
         await eventually(lambda: "keeping the old one" in caplog.text, 20, "a word in the log")
         is_readable = True
@@ -289,7 +289,7 @@ async def test_a_separate_client_authority_admits_members_and_rejects_former_cli
         context = client_side(files)
         context.check_hostname = False
         reader, writer = await asyncio.open_connection(
-            LOOPBACK, sock.getsockname()[1], ssl=tls.LiveClient(lambda: context, host)
+            LOOPBACK, sock.getsockname()[1], ssl=contexts.LiveClient(lambda: context, host)
         )
         try:
             writer.write(b"hello")

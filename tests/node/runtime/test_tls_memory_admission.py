@@ -7,8 +7,8 @@ from contextlib import closing
 
 import pytest
 
-from paxoskv.net import tls_read_size
-from paxoskv.net.tls import Files
+from paxoskv.net.tls import read_size
+from paxoskv.net.tls.contexts import Files
 from paxoskv.node.runtime import memory, tls_memory_admission
 from paxoskv.node.runtime.certificate_reload import Credentials, TlsSettings
 from paxoskv.node.runtime.memory import Gauge, Limit
@@ -89,7 +89,7 @@ async def test_both_ports_keep_room_for_every_upload(tmp_path, monkeypatch, has_
     monkeypatch.setattr(tls_memory_admission, "TURN_S", float("inf"))
     monkeypatch.setattr(Gauge, "spare_bytes", lambda gauge, wanted_bytes=0: room_bytes)
     if not has_short_reads:
-        monkeypatch.setattr(tls_read_size, "is_supported", lambda **timeouts: False)
+        monkeypatch.setattr(read_size, "is_supported", lambda **timeouts: False)
     place = Certificates(tmp_path).good
     files = Files(place / "ca.pem", place / "node-1.pem", place / "node-1.key")
     credentials = Credentials(TlsSettings(1, files, files, ssl.CERT_REQUIRED, LOOPBACK))

@@ -13,7 +13,7 @@ from paxoskv.kv.commands import encode_batch
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state.initial_state import Founding
 from paxoskv.net import protocol
-from paxoskv.net.peer_handshake import Refused
+from paxoskv.net.peers.handshake import Refused
 from paxoskv.node.peers.founding_state_check import FoundingMembers
 from paxoskv.node.peers.messages import StateDigests, StatePart, StateRequest
 from paxoskv.node.state import divergence as module

@@ -9,8 +9,9 @@ from typing import Any
 import msgpack
 import pytest
 
-from paxoskv.net import paxos_codec, peer_handshake, protocol
+from paxoskv.net import protocol
 from paxoskv.net.frames import PEER_FRAME_BYTES_MAX, FrameReader, frame
+from paxoskv.net.peers import handshake, paxos_codec
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node import config
 from paxoskv.node.config import ConfigError
@@ -66,12 +67,12 @@ def test_a_request_fits_its_bound() -> None:
 
 def test_a_hello_names_no_more_lives_than_there_can_be_nodes() -> None:
     """H3: the first words of a stranger on the peer port."""
-    life = peer_handshake.Incarnation("life", 1)
-    hello = peer_handshake.Hello("c", 1, "life", "127.0.0.1:1", 2, dict.fromkeys(range(1, 256), life), 1)
-    assert peer_handshake.decode_hello(hello.encode()) == hello
-    too_many = peer_handshake.Hello("c", 1, "life", "127.0.0.1:1", 2, dict.fromkeys(range(1, 258), life), 1)
+    life = handshake.Incarnation("life", 1)
+    hello = handshake.Hello("c", 1, "life", "127.0.0.1:1", 2, dict.fromkeys(range(1, 256), life), 1)
+    assert handshake.decode_hello(hello.encode()) == hello
+    too_many = handshake.Hello("c", 1, "life", "127.0.0.1:1", 2, dict.fromkeys(range(1, 258), life), 1)
     with pytest.raises(ProtocolError, match="at most 256 items"):
-        peer_handshake.decode_hello(too_many.encode())
+        handshake.decode_hello(too_many.encode())
 
 
 def test_a_frame_that_comes_byte_by_byte_is_kept_not_copied() -> None:

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.net import flow_control
+from paxoskv.net.peers import flow_control
 from paxoskv.verification.simulator import draw, run_seed
 from paxoskv.verification.simulator.plans.knobs import TICK, turned
 from paxoskv.verification.simulator.plans.large_values import BANDWIDTH, VALUE_BYTES_MAX, with_bulk
@@ -27,7 +27,7 @@ def test_large_values_cost_no_leadership_and_heartbeats_pass_them() -> None:
 def test_promises_and_states_are_cut_at_the_scale_of_the_run() -> None:
     """One piece would otherwise fill a narrow link for a second, and every candidate would give up."""
     with turned(
-        {"paxoskv.net.flow_control.PIECE_BYTES": 256, "paxoskv.net.flow_control.WHOLE_BYTES_MAX": 512},
+        {"paxoskv.net.peers.flow_control.PIECE_BYTES": 256, "paxoskv.net.peers.flow_control.WHOLE_BYTES_MAX": 512},
         {},
         World(seed=1),
     ):
@@ -50,7 +50,7 @@ def test_sizes_are_scaled_with_all_that_counts_bytes() -> None:
     plan = draw(5, kinds=ALONE)
     scale = VALUE_BYTES_MAX // plan.settings["value_bytes_max"]
     assert scale > 1
-    assert plan.knobs["paxoskv.net.flow_control.PIECE_BYTES"] == flow_control.PIECE_BYTES // scale
+    assert plan.knobs["paxoskv.net.peers.flow_control.PIECE_BYTES"] == flow_control.PIECE_BYTES // scale
 
 
 def test_bulk_mode_keeps_the_other_faults_and_the_tick_of_a_mixed_plan() -> None:

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from paxoskv import paxos
-from paxoskv.net import transfer_send_window
+from paxoskv.net.peers import transfer_send_window
 from paxoskv.node.state import checkpoint_sender, checkpoint_transfer_pacing
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
 from paxoskv.verification.simulator.checks.client_replies import Judge

@@ -9,7 +9,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from paxoskv import Unavailable, connect
-from paxoskv.client.admin.cluster_status import Survey
+from paxoskv.diagnosis.survey import Survey
 from paxoskv.verification.testbed.links.link_faults import Disturbance
 from tests.paxos.progress import FULL, GOOD, HUNG, Case
 from tests.support import eventually

@@ -3,7 +3,7 @@
 import pytest
 
 from paxoskv.verification.verifier.status_accuracy import CHECK_S, StatusAccuracyCheck
-from tests.client.admin.worlds import DEAD, FULL, WELL, World
+from tests.diagnosis.worlds import DEAD, FULL, WELL, World
 
 HEALTHY = World({1: WELL, 2: WELL, 3: WELL})
 TWO_FULL = World({1: WELL, 2: FULL, 3: FULL})

@@ -25,7 +25,7 @@ from paxoskv import (
     Unavailable,
     ops,
 )
-from paxoskv.client import Entry
+from paxoskv.aio import Entry
 from paxoskv.errors import InternalError, PaxoskvError
 from paxoskv.kv import operations
 from paxoskv.verification.checker import HistoryWriter, judge

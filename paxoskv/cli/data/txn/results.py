@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from paxoskv.aio import Entry, SortedResult, TxnResult
 from paxoskv.cli.common.output import entry_document, format_key, format_value, optional_document
 from paxoskv.cli.data.txn.operation_fields import OPERATIONS, Plan, TxnStep
-from paxoskv.client import Entry, SortedResult, TxnResult
 from paxoskv.client.outcomes import Deleted, Page, Written
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 import click
 
+from paxoskv.aio import Client
 from paxoskv.cli.common.async_runner import call_on_signal, perform, raise_on_interrupt
 from paxoskv.cli.common.failures import DONE, Failure, UsageFailure
 from paxoskv.cli.common.options import ClientOptions
@@ -21,9 +22,8 @@ from paxoskv.cli.common.signals import stop_signals
 from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.cli.migration.from_etcd.etcd_reader import PASSWORD_VARIABLE, Source
 from paxoskv.cli.migration.from_etcd.mirror import Mirror, Revision
-from paxoskv.client import Client
 from paxoskv.client.arguments import parse_endpoints
-from paxoskv.client.partial_writes import reporting
+from paxoskv.client.calls.partial_writes import reporting
 from paxoskv.internal.memory_files import small_file
 
 OUTAGE_S = 60.0

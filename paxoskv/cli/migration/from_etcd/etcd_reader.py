@@ -10,10 +10,10 @@ from itertools import count
 from ssl import SSLContext
 from typing import TypeVar
 
+from paxoskv.aio import Entry
 from paxoskv.cli.common.failures import DENIED, UNAVAILABLE, Failure, UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite
-from paxoskv.client import Entry
 from paxoskv.client.arguments import Endpoint
 from paxoskv.client.transport.login import login_hint
 from paxoskv.etcd import messages as m, methods

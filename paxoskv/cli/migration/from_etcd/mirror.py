@@ -17,6 +17,7 @@ from contextlib import suppress
 from itertools import count
 from typing import NoReturn
 
+from paxoskv.aio import Client, Entry, Store
 from paxoskv.cli.common.failures import NOT_MET, USAGE, Failure, UsageFailure
 from paxoskv.cli.common.options import shown
 from paxoskv.cli.common.output import count_text
@@ -24,15 +25,15 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.relayed_advice import message_of
 from paxoskv.cli.migration.from_etcd.etcd_reader import OutOfStep, Source
 from paxoskv.cli.migration.from_etcd.write_plan import KeyWrite, batches, differences, holds_the_same, turned_back
-from paxoskv.client import Client, Entry, Store, ops
-from paxoskv.client.partial_writes import Tally
-from paxoskv.client.recipes.retry import cancel_all
+from paxoskv.client import ops
+from paxoskv.client.calls.partial_writes import Tally
 from paxoskv.client.transport import reply_validation
 from paxoskv.errors import LeaseNotFound, PermissionDenied, TooLarge
 from paxoskv.internal.advice import advice
 from paxoskv.internal.command_lines import command_line
 from paxoskv.kv import commands
 from paxoskv.kv.limits import KvLimits
+from paxoskv.recipes.base.retry import cancel_all
 
 POLL_S = 0.1
 POLLS_PER_LEASE_LIST = 10

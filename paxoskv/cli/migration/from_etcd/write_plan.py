@@ -7,7 +7,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
-from paxoskv.client import Entry
+from paxoskv.aio import Entry
 
 T = TypeVar("T")
 

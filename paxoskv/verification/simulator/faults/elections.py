@@ -8,7 +8,7 @@ from random import Random
 
 from paxoskv.kv import commands
 from paxoskv.kv.validation import admit_own
-from paxoskv.net import paxos_codec
+from paxoskv.net.peers import paxos_codec
 from paxoskv.node.request_types import Callback, Caller, Waiter
 from paxoskv.paxos.messages import Accept, Accepted, Learn, Prepare, PreVote, Promise, TimeoutNow
 from paxoskv.paxos.replica import Role

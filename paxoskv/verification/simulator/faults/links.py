@@ -14,7 +14,7 @@ from paxoskv.verification.simulator.machines.links import Link
 from paxoskv.verification.simulator.machines.process import Process
 
 _TAGS = range(1, 14)
-"""The tags of the messages between cores, in `paxoskv.net.paxos_codec`."""
+"""The tags of the messages between cores, in `paxoskv.net.peers.paxos_codec`."""
 
 
 def _for_a_while(scene: FaultTargets, rng: Random, peers: bool = False, **mood: Any) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
-from paxoskv.net import paxos_codec
+from paxoskv.net.peers import paxos_codec
 from paxoskv.paxos.ballot import NodeId
 from paxoskv.paxos.messages import Accept, Prepare
 from paxoskv.verification.simulator.fault_context import FaultTargets

@@ -10,7 +10,7 @@ from typing import Any
 
 from paxoskv.kv.members import VOTER
 from paxoskv.net.frames import ANSWER_FRAME_BYTES_MAX, FrameReader, frame
-from paxoskv.net.peer_handshake import (
+from paxoskv.net.peers.handshake import (
     PEER_MAGIC,
     PEER_PROTOCOL,
     Hello,

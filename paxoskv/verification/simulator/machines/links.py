@@ -27,7 +27,7 @@ class LinkFaults:
     stall, stall_s: the probability that a chunk, and all behind it, waits this long for TCP to repeat a lost packet.
     bytes_per_s: for all connections together; 0 for no limit.
     loss, duplicate, reorder, corrupt: probabilities per frame. fragment: the probability that a chunk arrives in two.
-    held_tags, held_s: frames with one of these tags of `net.paxos_codec` are delayed by about `held_s`.
+    held_tags, held_s: frames with one of these tags of `net.peers.paxos_codec` are delayed by about `held_s`.
     copied_tags, copied_s, copies: frames with one of these tags arrive `copies` more times, about `copied_s` later.
     """
 

@@ -17,7 +17,7 @@ from paxoskv.kv.snapshots.snapshot import SnapshotLoader
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import Decoded
 from paxoskv.net.dialling import Dialler
-from paxoskv.net.peer_handshake import RosterSnapshot
+from paxoskv.net.peers.handshake import RosterSnapshot
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.split_brain_detection import Outranked
 from paxoskv.node.process.joining import JoinRequest, _wait_for_answer

@@ -90,7 +90,7 @@ def _fit_transfers(plan: Plan) -> Plan:
         return plan
     part_bytes = plan.knobs["paxoskv.node.state.checkpoint_sender.PART_BYTES_MAX"]
     knobs = {
-        "paxoskv.net.transfer_send_window.AHEAD_BYTES_MAX": queue_bytes // 4,
+        "paxoskv.net.peers.transfer_send_window.AHEAD_BYTES_MAX": queue_bytes // 4,
         "paxoskv.node.state.checkpoint_transfer_pacing.PART_SCALE_MAX": queue_bytes // 2 // part_bytes,
     }
     return replace(plan, knobs=plan.knobs | knobs)

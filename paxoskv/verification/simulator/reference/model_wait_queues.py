@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from paxoskv.kv import wait_queues
+from paxoskv.kv.recipe_keys import wait_queues
 from paxoskv.verification.simulator.reference.model_history import Record
 from paxoskv.verification.simulator.reference.model_operations import DEADLINES
 

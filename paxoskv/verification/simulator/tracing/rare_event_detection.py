@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Callable
 
 from paxoskv.kv.replies import Reply
-from paxoskv.net import flow_control
+from paxoskv.net.peers import flow_control
 from paxoskv.node.config import NodeConfig
 from paxoskv.paxos.ballot import Ballot, NodeId, Slot
 from paxoskv.paxos.effects import Effects

@@ -16,8 +16,8 @@ from paxoskv.kv.state.range_queries import Query, Selection
 from paxoskv.net import protocol
 from paxoskv.node.api import NodeApi, WriteResult
 from paxoskv.node.keys.failover_retries import Write
-from paxoskv.node.read_executor import Reading
-from paxoskv.node.read_view import NoRoom
+from paxoskv.node.reads.executor import Reading
+from paxoskv.node.reads.view import NoRoom
 from paxoskv.node.request_types import Caller, Refusal, ShortCall, Waiter
 from paxoskv.verification.simulator.checks.client_replies import PendingOperation
 from paxoskv.verification.simulator.fault_context import FaultTargets

@@ -16,7 +16,7 @@ from paxoskv.internal.tcp_progress import set_option
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net.dialling import hand_over
 from paxoskv.net.frames import HEADER, HEADER_BYTES
-from paxoskv.net.tls import Files, client_side
+from paxoskv.net.tls.contexts import Files, client_side
 from paxoskv.verification.testbed.links.link_faults import Direction
 
 POLL_INTERVAL_S = 0.02

@@ -11,7 +11,7 @@ from random import Random
 from paxoskv.launcher.ports import LOOPBACK
 from paxoskv.net import protocol
 from paxoskv.net.frames import HEADER, frame
-from paxoskv.net.peer_handshake import PEER_MAGIC, PEER_PROTOCOL
+from paxoskv.net.peers.handshake import PEER_MAGIC, PEER_PROTOCOL
 from paxoskv.verification.testbed.cluster import Member
 from paxoskv.verification.verifier.cluster_under_test import ClusterUnderTest
 from paxoskv.verification.verifier.faults.base import Lane, fault

@@ -1,0 +1,183 @@
+"""One run of a queue's worker: calls the work for a claimed item, and records how it has ended."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+from paxoskv.client import internals_for_recipes
+from paxoskv.client.arguments import to_int, to_limit_s, to_seconds
+from paxoskv.client.lease import Lease
+from paxoskv.client_process.safe_logging import Log
+from paxoskv.errors import (
+    BadRequest,
+    LeaseLost,
+    LoginFailed,
+    OutcomeUnknown,
+    Overloaded,
+    PaxoskvError,
+    ProtocolMismatch,
+    QuotaExceeded,
+    Unavailable,
+)
+from paxoskv.recipes.base.retry import REFUSED_PAUSE_S, RETRY_S, WAIT_ERRORS
+from paxoskv.recipes.base.stoppable import LAST_WORDS_S
+from paxoskv.recipes.base.work import Ending, UnusableWork, check_work, failure_of
+from paxoskv.recipes.jobs.attempt_runner import RunningWork
+from paxoskv.recipes.queue.claims import ClaimWriter, Taken
+from paxoskv.recipes.queue.items import Item, RunControls, item_of
+from paxoskv.recipes.queue.records import Writes
+
+log = Log(__name__)
+
+_NOT_THE_WORKS_FAULT = (Unavailable, Overloaded, OutcomeUnknown, LoginFailed, ProtocolMismatch)
+"""A finish needs no lease, so an error about one is caused by the work's own operations, and would never pass."""
+
+
+@dataclass(frozen=True)
+class ItemWork:
+    """The arguments of `run_forever`. call: as `work.Call`, for one item. Raises: TypeError, BadRequest."""
+
+    call: Callable[[Item], Awaitable[Ending]]
+    limit: int
+    time_limit_s: float | None
+    stop_timeout_s: float
+
+    def __post_init__(self) -> None:
+        if to_int("limit", self.limit) < 1:
+            raise BadRequest(f"limit is {self.limit}: a worker must run at least 1 item at a time")
+        if self.time_limit_s is not None and not to_seconds("time limit", self.time_limit_s) > 0:
+            raise BadRequest(f"time_limit_s is {self.time_limit_s}: it must be more than 0, or None for no limit")
+        to_limit_s(self.stop_timeout_s)
+
+
+def check_item_work(work: Callable[[Item], object], *, is_blocking: bool = False) -> None:
+    """Refuse work that would fail for every item, and so use up the attempts of all. Raises: TypeError."""
+    check_work(work, is_blocking=is_blocking)
+    try:
+        with suppress(ValueError):  # Some built-in functions have no signature.
+            inspect.signature(work, follow_wrapped=False).bind(None)  # A decorator may add or fill in arguments.
+    except TypeError as error:
+        raise UnusableWork(f"the work must take the item as its only argument: {error}") from None
+
+
+class ItemRun:
+    """The time from an item's claim to the record of its outcome. lease: that of the claim.
+
+    has_failed: the item awaits a retry, or is parked.
+    """
+
+    def __init__(self, writer: ClaimWriter, taken: Taken, lease: Lease, work: ItemWork) -> None:
+        self.taken = taken
+        self.lease = lease
+        self.has_failed = False
+        self._kv = writer.kv
+        self._writer = writer
+        self._work = work
+        self._what = f"item {taken.number} of {writer.what}"
+        self._running: RunningWork | None = None
+        self._may_begin = True
+
+    def tell(self, reason: Exception) -> None:
+        """Tell the work to stop, or not to begin."""
+        if self._running is None:
+            self._may_begin = False
+        else:
+            self._running.tell(reason)
+
+    def loss(self) -> LeaseLost:
+        """Return the reason to stop once the worker's lease is lost."""
+        why = internals_for_recipes.why_closed(self._kv) or f"its {self.lease.ttl_s:g} s lease expired or was revoked"
+        return LeaseLost(f"its claim was lost: {why}")
+
+    async def serve(self) -> BaseException | None:
+        """Call the work, and record the outcome. Return the error that has to end the worker, if any."""
+        writer, taken = self._writer, self.taken
+        if writer.is_spent(taken):
+            await self._record(partial(writer.set_aside, taken))
+            return None
+        if not self._may_begin:
+            await self._record(partial(writer.release, taken, has_begun=False))
+            return None
+        item = item_of(taken.number, taken.value, taken.attempts, taken.origin)
+        self._running = running = RunningWork(
+            self._kv, self._what, partial(self._work.call, item), self.lease, self.loss
+        )
+        then: Writes = []
+        item._controls = controls = RunControls(writer.guard(taken), running.notice, running.is_told, then)
+        limit_s = self._work.time_limit_s
+        limiting = None if limit_s is None else asyncio.create_task(self._limit_time(running, limit_s))
+        try:
+            outcome = await running.wait()
+        finally:
+            controls.then = None
+            running.notice.set()
+            if limiting is not None:
+                limiting.cancel()
+        if running.cancellation is not None:  # The event loop ends. The end of the lease returns the item.
+            raise running.cancellation
+        is_fatal = outcome.is_interrupt or isinstance(outcome.error, UnusableWork)
+        if not outcome.failure:
+            await self._finish(then)
+        elif is_fatal or (outcome.error is running.reason and outcome.error is not running.time_limit):
+            await self._record(partial(writer.release, taken))  # The item is not to blame, so it gets no delay.
+        else:
+            await self._fail(outcome.failure, outcome.error)
+        return outcome.error if is_fatal else None
+
+    async def _limit_time(self, running: RunningWork, limit_s: float) -> None:
+        """At the time limit, tell the work to stop. If it goes on, as a hung thread does, take the item from it."""
+        reason = await running.limit_time(limit_s)
+        await asyncio.sleep(LAST_WORDS_S)
+        await self._fail(failure_of(reason), None)
+
+    async def _finish(self, then: Writes) -> None:
+        """Remove the item. If the store refuses the work's own operations, the attempt has failed."""
+        tries = 0
+
+        async def finish() -> None:
+            nonlocal tries
+            tries += 1
+            try:
+                done = await self._writer.finish(self.taken, then)
+            except _NOT_THE_WORKS_FAULT:
+                raise
+            except (PaxoskvError, TypeError) as error:
+                return await self._fail(f"its `then` was refused: {failure_of(error)}", None)
+            if not done and tries == 1:  # After an unanswered try, that one may have removed the claim.
+                log.warning("%s had lost its claim when its work ended, so nothing of that work was stored", self._what)
+            return None
+
+        await self._record(finish)
+
+    async def _fail(self, failure: str, error: BaseException | None) -> None:
+        retries, attempts = self._writer.retries, self.taken.attempts
+        if not self.has_failed:
+            self.has_failed = True
+            is_last = retries.are_used_up(attempts)
+            outlook = "has no attempt left" if is_last else f"is tried again in {retries.delay_s(attempts):g} s"
+            traceback = error if error is not None and error.__traceback__ else None
+            log.error("%s failed, and %s: %s", self._what, outlook, failure, exc_info=traceback)
+        await self._record(partial(self._writer.fail, self.taken, failure))
+
+    async def _record(self, write: Callable[[], Awaitable[object]]) -> None:
+        """Repeat a write until it is answered or the client closes. Otherwise the lease would keep the item.
+
+        Each of these writes compares the claim and ends it, so a repetition changes nothing.
+        """
+        was_logged = False
+        while not internals_for_recipes.why_closed(self._kv):  # A run that ends after the close counts as not done.
+            try:
+                await write()
+                return
+            except PaxoskvError as error:
+                is_outage = isinstance(error, WAIT_ERRORS) and not isinstance(error, QuotaExceeded)
+                if not is_outage and not was_logged:
+                    was_logged = True
+                    log.warning("%s stays claimed until its outcome can be stored: %s", self._what, error)
+            if not internals_for_recipes.why_closed(self._kv):
+                await asyncio.sleep(RETRY_S if is_outage else REFUSED_PAUSE_S)

@@ -1,0 +1,26 @@
+"""Steps that the tests of queues share."""
+
+import pytest
+
+from paxoskv.aio import Queue
+
+
+async def fail(queue, error=ZeroDivisionError):
+    with pytest.raises(error):
+        async with queue.claim(0) as item:
+            raise error
+    return item
+
+
+async def filled(kv, *values, **options):
+    queue = Queue(kv, "name", **options)
+    for value in values:
+        await queue.put(value)
+    return queue
+
+
+async def take(queue, how, timeout_s):
+    if how == "get":
+        return await queue.get(timeout_s)
+    async with queue.claim(timeout_s) as item:
+        return item.value
