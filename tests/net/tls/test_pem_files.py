@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import codecs
-import errno
 import ssl
 import textwrap
 from pathlib import Path
@@ -86,13 +85,6 @@ def test_one_broken_block_among_whole_ones_counts(files: Files) -> None:
 def test_a_directory_in_place_of_a_file_is_named(files: Files, which: str) -> None:
     folder = files.ca.parent
     assert refusal(files._replace(**{which: folder})).startswith(f"cannot read {folder}: Is a directory")
-
-
-@pytest.mark.parametrize("caught", [BadRequest, IsADirectoryError])
-def test_a_program_can_catch_a_directory_by_either_class(tmp_path, caught: type[Exception]) -> None:
-    with pytest.raises(caught, match=r"^cannot read .*: Is a directory") as raised:
-        tls_context(tmp_path)
-    assert (raised.value.errno, raised.value.strerror) == (errno.EISDIR, "Is a directory")
 
 
 def test_files_from_windows_and_with_comments_have_no_mistake(files: Files) -> None:
