@@ -9,6 +9,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from paxoskv.storage import bad_sectors
 from paxoskv.storage.errors import JournalCorrupt
@@ -92,7 +93,7 @@ async def test_a_damaged_header_is_refused(crashed: Path, offset: int) -> None:
 async def test_a_half_written_last_transaction_is_dropped(crashed: Path) -> None:
     """Power was lost in the middle of it, so it was never acknowledged, and never reached the witness."""
     frames, last = _frames(crashed), read_witness(crashed)
-    (crashed / WITNESS_NAME).write_bytes(encode_witness(last._replace(seq=last.seq - 1, gapless_slot=7)))
+    (crashed / WITNESS_NAME).write_bytes(encode_witness(replace(last, seq=last.seq - 1, gapless_slot=7)))
     for name in ("journal.db-wal", "journal.open"):  # outside a copy, they are one file
         os.truncate(crashed / name, min(HEADER_BYTES + frames * FRAME_BYTES - 100, (crashed / name).stat().st_size))
     async with opened(crashed) as journal:
