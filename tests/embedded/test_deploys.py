@@ -332,7 +332,9 @@ async def test_each_new_replica_starts_at_a_new_address_before_the_old_one_stops
 
 @pytest.mark.long
 @DISKS
-async def test_from_the_previous_release_to_this_one(deploys: Orchestrator, members, tmp_path, is_fresh) -> None:
+async def test_from_the_previous_release_to_this_one_and_back(
+    deploys: Orchestrator, members, tmp_path, is_fresh
+) -> None:
     earlier_release(PREVIOUS_RELEASE, release := tmp_path / "release")
     three = members[:3]
     await deploys.gate(*[deploys.start(address, three, release) for address in three])
@@ -343,3 +345,7 @@ async def test_from_the_previous_release_to_this_one(deploys: Orchestrator, memb
     await deploys.launch(members[3:], members)
     await deploys.check(members)
     assert (await deploys.status(three[0]))["can_downgrade"]
+    for address in members:
+        await deploys.stop(deploys.at(address), is_fresh)
+        await deploys.gate(deploys.start(address, members, release))
+    await deploys.check(members)
