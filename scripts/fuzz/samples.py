@@ -6,12 +6,12 @@ from random import Random
 
 from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations
-from paxoskv.kv.validation import FEATURES
 from paxoskv.net import protocol
 from paxoskv.net.client_identity import Program
 from paxoskv.net.peers import handshake, paxos_codec
 from paxoskv.net.peers.flow_control import MARK, MARKED, PIECE
 from paxoskv.net.peers.handshake import Incarnation
+from paxoskv.node.features import FEATURES
 from paxoskv.node.peers.messages import FORWARD, FORWARDED, Idle, Mirrored, StateDigests, TimedMarked
 from paxoskv.paxos.ballot import NO_BALLOT, NOOP, Ballot, Slot, Vote
 from paxoskv.paxos.messages import (
