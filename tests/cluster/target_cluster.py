@@ -6,9 +6,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from paxoskv.kv.validation import FEATURES
 from paxoskv.net.frames import frame
 from paxoskv.net.peers.handshake import PEER_MAGIC, Hello, Incarnation
+from paxoskv.node.features import FEATURES
 from tests.cluster.clusters import Cluster, Node
 from tests.cluster.wire import Wire, wire
 from tests.security import PLAIN, Security

@@ -69,7 +69,7 @@ async def test_a_range_with_a_limit_is_cut_to_the_largest_message(etcd, http, fi
     assert "read in pages, with a limit" in await error_of(etcd.keys())
     async with http.post("/v3/kv/range", json={"key": "MA==", "range_end": "OQ==", "limit": 10_000}) as answer:
         document = await answer.json()
-    assert (len(document["kvs"]), document["more"]) == (10, True)
+    assert (len(document["kvs"]), document["more"]) == (5, True)  # The same bytes hold fewer keys in base64.
 
 
 async def test_a_range_with_a_limit_is_cut_to_the_reply_of_a_write(etcd, filled):

@@ -52,7 +52,7 @@ def test_handlers_run_before_the_client_closes(node, tmp_path, start):
 
 
 UPLOADS_AT_THE_EXIT = """
-import sys, threading, paxoskv
+import sys, threading, paxoskv.client.client
 paxoskv.client.client.CLOSE_S_MAX = paxoskv.client.client.SILENCE_S_MAX = 60
 kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
 lock = paxoskv.sync.Lock(kv, "lock", ttl_s=3)

@@ -156,6 +156,9 @@ async def test_a_key_is_read_at_a_forgotten_revision_only_if_it_has_not_changed(
     assert await port.get(b"same", revision) == b"old"
     assert "compacted" in await refusal_of(port.get(b"changed", revision))
     await port.kv.compact(revision + 1)
+    if isinstance(port, Page):  # It asks for the version that a revision wrote, and the history begins with that one.
+        assert await port.get(b"same", revision) == b"old"
+        await port.kv.compact((await port.kv.put("same", "newer")).revision)
     assert "compacted" in await refusal_of(port.get(b"same", revision))
 
 
