@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, TypeVar
 
@@ -42,6 +42,10 @@ _UNCHECKED = (
 _TOO_MANY = (
     "not written: the scans of the work have found {} keys, and the commit must check each of them and each prefix, but"
     " {}. Scan a longer prefix, or keep a count in one key that every writer changes"
+)
+_PUT_AGAIN = (
+    "not written: the work has deleted {} keys and put them again, which takes two operations each, but {}. Leave out"
+    " those deletes: a put alone replaces the value, and keeps the key's `created`"
 )
 
 _AWAITED_NONE = ("object NoneType can't be used in 'await' expression", "'NoneType' object can't be awaited")
@@ -203,23 +207,21 @@ class Transaction:
         unchanged = [ops.modified(name, "=", entry.modified if entry else 0) for name, entry in self._read.items()]
         # The comparison of a prefix notices a new key, but only that of the key itself notices its deletion.
         unchanged += [ops.modified(ops.keys(prefix), "<", (self._revision or 0) + 1) for prefix in self._scanned]
+        # A key that is deleted and put again is a new key, as in `txn`, so it needs both operations.
+        deletes = [ops.delete(name) for name in sorted(self._deleted) if self._written[name] is not None]
         try:
-            return await self._write_if(unchanged)
+            return await self._write_if(unchanged, [*deletes, *self._operations.values()])
         except TooLarge as error:
             if self._scanned and "compares" in str(error):
                 found = {entry.key for entries in self._scanned.values() for entry in entries}
                 error.args = (_TOO_MANY.format(len(found), error),)
+            elif deletes and "operations" in str(error):
+                error.args = (_PUT_AGAIN.format(len(deletes), error),)
             raise
 
-    async def _write_if(self, unchanged: list[ops.Compare]) -> bool:
+    async def _write_if(self, unchanged: list[ops.Compare], writes: list[Operation[Any]]) -> bool:
         if len(unchanged) > ITEMS_MAX:  # No node could even decode the request.
             raise TooLarge(f"the transaction has {len(unchanged)} compares: more than any node allows")
-        writes = [*self._operations.values()]
-        # A key that is deleted and put again is a new key, as in `txn`. If the deletes do not fit, the puts alone give
-        # the same values and TTLs, so the limit stays one of keys.
-        if deletes := [ops.delete(name) for name in sorted(self._deleted) if self._written[name] is not None]:
-            with suppress(TooLarge):
-                return (await self._kv.txn(compare=unchanged, then=deletes + writes)).succeeded
         return (await self._kv.txn(compare=unchanged, then=writes)).succeeded
 
 

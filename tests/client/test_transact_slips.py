@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from paxoskv import JSON, BadRequest, InvalidValue, testing
+from paxoskv import JSON, BadRequest, InvalidValue, TooLarge, testing
 
 pytestmark = [pytest.mark.core, pytest.mark.real_time]
 
@@ -139,18 +139,42 @@ async def test_an_awaited_put_names_its_cause(kv):
     assert not await kv.get("k")
 
 
-def test_the_limit_counts_keys_and_not_their_writes(blocking):
-    keys = [str(number) for number in range(128)]
-
+def test_the_limit_counts_keys_and_not_their_puts(blocking):
     def work(transaction):
-        for key in keys:
-            transaction.delete(key)
-            transaction.put(key, "first", keep_lease=True)
-            transaction.put(key, "last", keep_lease=True)
+        for key in map(str, range(128)):
+            transaction.put(key, "first")
+            transaction.put(key, "last")
 
-    blocking.put_many(dict.fromkeys(keys, "old"), ttl_s=600)
     blocking.transact(work)
-    assert [(entry.value, entry.lease) for entry in blocking.scan()] == [(b"last", 0)] * 128
+    assert [entry.value for entry in blocking.scan()] == [b"last"] * 128
+
+
+def put_again(count, transaction):
+    for key in map(str, range(count)):
+        transaction.delete(key)
+        transaction.put(key, "new", keep_lease=True)
+
+
+def test_keys_that_are_deleted_and_put_again_are_new_up_to_the_limit(blocking):
+    old = blocking.put_many(dict.fromkeys(map(str, range(64)), "old"), ttl_s=600)
+    blocking.transact(partial(put_again, 64))
+    assert {(one.value, one.version, one.created > old.revision, one.lease) for one in blocking.scan()} == {
+        (b"new", 1, True, 0)
+    }
+
+
+@pytest.mark.parametrize("count", [65, 128, 600])
+async def test_more_keys_that_are_deleted_and_put_again_are_refused(kv, blocking, count):
+    async def work(transaction):
+        put_again(count, transaction)
+
+    message = rf"deleted {count} keys and put them again.* at most 128 .* Leave out those deletes"
+    with pytest.raises(TooLarge, match=message):
+        await kv.transact(work)
+    with pytest.raises(TooLarge, match=message):
+        blocking.transact(partial(put_again, count))
+    assert not await kv.get("0")
+    assert not blocking.get("0")
 
 
 @pytest.fixture(params=["transact", "typed transact", "update"])
