@@ -301,6 +301,17 @@ async def test_an_update_that_would_wipe_a_document_is_refused(kv, blocking, cod
     assert await kv.typed(codec).get("k") == blocking.typed(codec).get("k") == value
 
 
+@pytest.mark.parametrize("value", [0, "", False, 1.5, "paid"])
+async def test_an_update_that_would_wipe_a_plain_json_value_is_refused(kv, blocking, value):
+    await kv.typed(JSON).put("k", value)
+    blocking.typed(JSON).put("k", value)
+    with pytest.raises(BadRequest, match="must also return it"):
+        await kv.typed(JSON).update("k", lambda _: None)
+    with pytest.raises(BadRequest, match="must also return it"):
+        blocking.typed(JSON).update("k", lambda _: None)
+    assert await kv.typed(JSON).get("k") == blocking.typed(JSON).get("k") == value
+
+
 async def test_an_update_that_forgets_to_return_the_first_value_of_a_key_is_refused(kv, blocking):
     def add(cart):
         cart = cart or []
@@ -314,8 +325,8 @@ async def test_an_update_that_forgets_to_return_the_first_value_of_a_key_is_refu
     assert not blocking.get("cart")
 
 
-@pytest.mark.parametrize(("codec", "value"), [(JSON, "["), (JSON, None), (int | None, 1)])
-def test_an_update_may_replace_a_scalar_with_null(blocking, codec, value):
+@pytest.mark.parametrize(("codec", "value"), [(str | None, "["), (JSON, None), (int | None, 1)])
+def test_an_update_may_keep_null_or_replace_a_scalar_whose_type_allows_it(blocking, codec, value):
     blocking.typed(codec).put("k", value)
     blocking.typed(codec).update("k", lambda _: None)
     assert blocking.get("k").value == b"null"
