@@ -96,3 +96,10 @@ def accepted_names(kind: Any) -> Mapping[str, str]:
         choices = getattr(info.validation_alias, "choices", [info.validation_alias])
         accepted |= {alias: written[name] for alias in choices if isinstance(alias, str) and name in written}
     return accepted | {name: name for name in written.values()}
+
+
+@lru_cache(maxsize=256)
+def computed_names(kind: Any) -> frozenset[str]:
+    """Return the names and aliases of a class's computed fields. A view omits them, but pydantic writes them."""
+    fields = kind.__pydantic_decorators__.computed_fields if hasattr(kind, "__pydantic_decorators__") else {}
+    return frozenset(fields) | {field.info.alias for field in fields.values() if field.info.alias}

@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, NamedTuple, TypeGuard, TypeVar
 
-from paxoskv.client.class_fields import accepted_names, array_length
+from paxoskv.client.class_fields import accepted_names, array_length, computed_names
 from paxoskv.client.codecs import CheckedCodec, Codec, decode_value
 from paxoskv.client.value_parts import (
     Contents,
@@ -59,9 +59,9 @@ class _Original:
         return found
 
     def unknown_names(self) -> list[str]:
-        """Return the dropped names, except other spellings of the fields of the class."""
+        """Return the dropped names, except other spellings of the fields of the class, and those that it computes."""
         kind: type = type(self.owner)
-        return [name for name in self.dropped if name not in accepted_names(kind)]
+        return [name for name in self.dropped if name not in accepted_names(kind) and name not in computed_names(kind)]
 
 
 class _Reading(NamedTuple):
