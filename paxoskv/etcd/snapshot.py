@@ -19,19 +19,21 @@ from paxoskv.grpc.status import Code
 from paxoskv.internal.python_command import module_command
 from paxoskv.net import protocol
 from paxoskv.node.admin import PATIENCE_S, Backup
+from paxoskv.node.request_types import Refusal
 
 log = logging.getLogger(__name__)
 
 NAME = "snapshot.db"
 """The file in the node's directory. If a crash leaves it behind, the next snapshot replaces it."""
 _BLOB_BYTES = 256 << 10
+_MAY_BE_STALE = "a snapshot of this node could lack acknowledged writes"
+_REMEDY = "Ask another node. To save this node's data all the same, run `paxoskv backup FILE --consistency stale`"
 
 
 async def save(context: Context, _: object) -> None:
-    """Answer Snapshot. Without a leader it has the state of this node, as in etcd: that may be all that is left."""
+    """Answer Snapshot with a state that has every write that was acknowledged before the call."""
     path = context.node.config.directory / NAME
-    if context.node.leadership.leader is not None:
-        await context.fresh()
+    await _catch_up(context)
     context.node.admin.require_backup(context.caller)
     async with context.backend.snapshot_turn:
         try:
@@ -45,6 +47,20 @@ async def save(context: Context, _: object) -> None:
         finally:
             await asyncio.to_thread(_remove, path)
     context.call.end()
+
+
+async def _catch_up(context: Context) -> None:
+    """Wait as a default read does. Raises: Refusal, RpcError.
+
+    A failure does not have the code UNAVAILABLE, after which etcdctl would try again for ever instead of exiting.
+    """
+    try:
+        await context.fresh()
+    except Refusal as refusal:
+        if refusal.status != protocol.UNAVAILABLE:
+            raise
+        context.count(refusal.status)
+        raise errors.own(Code.FAILED_PRECONDITION, f"{_MAY_BE_STALE} ({refusal.message}). {_REMEDY}") from None
 
 
 async def _write(context: Context, path: Path) -> None:

@@ -26,7 +26,6 @@ NEED_A_QUORUM = [
     (methods.MEMBER_LIST, m.MemberListRequest(linearizable=True)),
     (methods.HASH_KV, m.HashKVRequest(99)),
     (methods.DEFRAGMENT, m.Empty()),
-    (methods.SNAPSHOT, m.Empty()),
     (methods.AUTH_STATUS, m.Empty()),
     (methods.AUTH_DISABLE, m.Empty()),
     (methods.AUTHENTICATE, m.AuthenticateRequest("ana", "secret")),
@@ -63,7 +62,10 @@ async def outcome(etcd, method, request):
     return "OK"
 
 
-@pytest.mark.parametrize(("calls", "expected"), [(NEED_A_QUORUM, "UNAVAILABLE"), (NEED_NONE, "OK")])
+@pytest.mark.parametrize(
+    ("calls", "expected"),
+    [(NEED_A_QUORUM, "UNAVAILABLE"), ([(methods.SNAPSHOT, m.Empty())], "FAILED_PRECONDITION"), (NEED_NONE, "OK")],
+)
 async def test_only_serializable_reads_and_reports_do_without_a_quorum(etcd, monkeypatch, calls, expected):
     read = Retries.read
 

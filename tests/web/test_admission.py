@@ -20,6 +20,7 @@ from paxoskv.internal.python_command import module_command
 from paxoskv.kv import permissions
 from paxoskv.net import passwords
 from paxoskv.node.access.logins import sign, verified
+from paxoskv.node.keys import failover_retries
 from paxoskv.node.settings import parse_address
 from paxoskv.web import routes, server
 from tests.node.access.secured import place  # noqa: F401
@@ -59,16 +60,23 @@ def test_a_token_needs_no_padding_and_one_with_padding_stays_valid(user, end_s):
 async def test_a_node_that_was_never_current_completes_no_grpc_connection(tmp_path, ports, monkeypatch, caplog):
     monkeypatch.setattr(server, "HELD_S", 0)
     config = config_in(tmp_path, ports, members=3)
-    async with running(config, is_ready=False) as visitor:
+    async with running(config, is_ready=False):
         with socket.create_connection(parse_address(config.http_address)) as sock:
             sock.sendall(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0))
             sock.setblocking(False)
             with suppress(ConnectionResetError):
                 assert await asyncio.get_running_loop().sock_recv(sock, 1) == b""
-        async with visitor.session.post("/v3/maintenance/snapshot") as snapshot:
-            assert b'"blob"' in await snapshot.read(), "its state may be all that is left"
     [advice] = [record.advice for record in caplog.records if "etcd's clients wait" in record.message]
     assert "paxoskv backup FILE --consistency stale" in advice
+
+
+async def test_a_snapshot_without_a_leader_fails_and_names_the_backup_that_needs_none(tmp_path, ports, monkeypatch):
+    monkeypatch.setattr(failover_retries, "TIMEOUT_S", 0)
+    async with running(config_in(tmp_path, ports, members=3), is_ready=False) as visitor:
+        async with visitor.session.post("/v3/maintenance/snapshot") as snapshot:
+            assert "paxoskv backup FILE --consistency stale" in await snapshot.text()
+        _, metrics = await visitor.get("/metrics")
+        assert 'kind="backup",outcome="unavailable"} 1' in metrics
 
 
 async def test_a_backup_without_a_quorum_names_the_option_that_needs_none(tmp_path, ports):
