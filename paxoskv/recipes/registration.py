@@ -14,7 +14,7 @@ from paxoskv.client.renewal.keepalive import LeaseOwner
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.tracing.decorators import Subject, traced
-from paxoskv.client.typed import RECIPE_DIRECTORY
+from paxoskv.client.typed import is_data
 from paxoskv.client_process.caller_identity import BLOCKED
 from paxoskv.errors import OutcomeUnknown
 from paxoskv.recipes.base.retry import cancel_all
@@ -30,7 +30,7 @@ class Registration:
 
     It stays listed through an outage of the cluster. When its key is deleted, or its lease expires in a long pause, it
     is listed again under a new lease, as soon as the store has room and accepts the client. One warning tells of that.
-    Others look with `members`, or keep a `Cache` of `NAME/`.
+    Others look with `members`, and can watch `NAME/` for changes.
 
     ttl_s: after how long a service that has died is listed no more.
     wait: whether entering waits until the service is listed. With False, it is listed in the background.
@@ -119,6 +119,12 @@ class Registration:
     @staticmethod
     @traced("members", about=lambda kv: (kv, b"", b"registration"))
     async def members(kv: Store, name: Text) -> list[Entry]:
-        """Return the services listed under a name, or under a name below it. The keys of other recipes are left out."""
-        store, key = to_store(kv), to_key(name)
-        return [entry async for entry in store.scan(key + b"/") if not RECIPE_DIRECTORY.search(entry.key, len(key))]
+        """Return the instances of a service: the keys directly below its name, including those put there by hand."""
+        store, folder = to_store(kv), to_key(name) + b"/"
+        return [entry async for entry in store.scan(folder) if _is_member(store, folder, entry)]
+
+
+def _is_member(kv: Store, folder: bytes, entry: Entry) -> bool:
+    """A deeper key is that of a nested service or another recipe. An empty one may be the lock of a client of etcd."""
+    is_deeper = b"/" in entry.key.removeprefix(folder).lstrip(b"/")  # An instance may end the name with a slash.
+    return not is_deeper and is_data(kv, folder, entry.key, entry)

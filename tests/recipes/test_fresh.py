@@ -340,10 +340,16 @@ async def test_a_registration_is_entered_once_and_raises_a_bug_at_its_end(kv, mo
         await registration.__aexit__(None, None, None)
 
 
-async def test_the_members_of_a_service_are_all_keys_below_its_name_except_those_of_recipes(kv):
-    by_hand = {"web/.hidden/1": "a", "web/.lock": "b", "web/1": ""}
-    await kv.put_many(by_hand)
+async def test_the_members_of_a_service_are_the_keys_directly_below_its_name(kv):
+    await kv.put_many({"web/.lock": "by hand", "web/1": "", "web/eu/1": "nested"})
     await aio.Queue(kv, "web/admin").put("item")
-    async with aio.Lock(kv, "web"), Registration(kv, "web/admin", "c") as nested:
-        assert [entry.key for entry in await Registration.members(kv, "web")] == [*map(str.encode, by_hand), nested.key]
-        assert len(await Registration.members(kv, "web/.lock")) == 1, "this directory is not below the name"
+    async with aio.Lock(kv, "web"), Registration(kv, "web/admin", "admin"), Registration(kv, "web/", "slash"):
+        assert [entry.value for entry in await Registration.members(kv, "web")] == [b"by hand", b"slash", b""]
+        assert [entry.value for entry in await Registration.members(kv, "web/admin")] == [b"admin"]
+
+
+@pytest.mark.parametrize(("value", "count"), [("", 0), ("10.0.0.7:80", 1)])
+async def test_an_instance_of_a_client_of_etcd_is_a_member_but_its_lock_is_not(kv, value, count):
+    async with kv.lease(600) as lease:
+        await kv.put(f"web/{lease.id:x}", value, lease=lease)
+        assert len(await Registration.members(kv, "web")) == count
