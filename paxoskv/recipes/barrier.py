@@ -21,7 +21,7 @@ from paxoskv.errors import BadRequest, BrokenBarrier, Compacted, LeaseLost
 from paxoskv.kv.recipe_keys.wait_queues import split
 from paxoskv.recipes.barrier_party import MUST_FINISH, FinishingParty
 from paxoskv.recipes.base.acquisitions_by_caller import Holders
-from paxoskv.recipes.base.retry import asking, cancel_all, is_over, through_outages, unless_lost, until
+from paxoskv.recipes.base.retry import ANSWER_S, asking, cancel_all, is_over, through_outages, unless_lost, until
 from paxoskv.recipes.base.wait_queue import (
     QueuePosition,
     WaitQueue,
@@ -67,7 +67,8 @@ class Barrier:
     all_must_finish: with False, this party neither reports its failure nor learns of another's, as with `enter` and
     `leave`. If it loses its lease, it counts as having left, and gets LeaseLost. True refuses `enter` and `leave`.
     party: a name that counts once in a round. Entering takes the place of a waiting party with the same name, and logs
-    a warning. If that party is alive, it goes to the end of the line.
+    a warning. If that party is alive, it goes to the end of the line. A party without a name counts only if it is alive
+    when the last one arrives, so one that has died delays the round for up to `ttl_s`.
     """
 
     def __init__(
@@ -285,8 +286,17 @@ class Barrier:
             seen[:] = [_Seen(place.key, line.revision)]
             if now is not None and place.key in _members(now, self._directory):
                 return True
-            has_moved = await (self._has_declared(line) if now is None else self._has_ended(line, now))
-            is_late = not has_moved and not await self._has_changed(line, until_s, place)
+            patience_until_s = until_s
+            if now is not None:
+                has_moved = await self._has_ended(line, now)
+            elif first := self._next_members(line):
+                has_moved = await self._has_advanced(first, place)
+                # All have come in time, the last perhaps with a timeout of 0. So their puts count as the cluster's
+                # answer, and may use the time that `asking` allows for it, except what it takes to withdraw.
+                patience_until_s = None if until_s is None else until_s + ANSWER_S - GIVE_UP_S
+            else:
+                has_moved = False
+            is_late = not has_moved and not await self._has_changed(line, patience_until_s, place)
             if is_late and await self._has_withdrawn(place.key, now):
                 return False
 
@@ -343,22 +353,30 @@ class Barrier:
         present = [entry for entry in line.entries if entry.key != self._directory + _ROUND]
         return WaitQueue(present, line.revision), now[0] if now else None
 
-    async def _has_declared(self, line: WaitQueue) -> bool:
-        """Start a round with the earliest parties, if there are enough. Any party may do this."""
+    def _next_members(self, line: WaitQueue) -> list[Entry]:
+        """Return the earliest parties in order of arrival, if there are enough for a round, and otherwise none."""
         earliest: dict[bytes | int, Entry] = {}
         for at, entry in enumerate(line.entries):
             earliest.setdefault(entry.value or at, entry)  # The value is the party's name, if it has one.
-        if len(earliest) < self._parties:
+        return list(earliest.values())[: self._parties] if len(earliest) >= self._parties else []
+
+    async def _has_advanced(self, first: list[Entry], place: QueuePosition) -> bool:
+        """Start the round of these parties, or show that this one is alive. Return False if others must show that.
+
+        The key of a dead party stays for `ttl_s`, and without a name nothing tells that a later key is its restart. So
+        each such party puts its key again once the last has arrived. Then any party may start the round. One of 0.16.0
+        starts it at once, so nobody waits for that party's put.
+        """
+        all_there = [ops.created(entry.key, "=", entry.created) for entry in first]
+        silent = [entry.key for entry in first if not entry.value and entry.modified < first[-1].created]
+        if not silent:
+            names = json.dumps([entry.key.removeprefix(self._directory).decode() for entry in first])
+            key = self._directory + _ROUND
+            await self._kv.txn(compare=[ops.absent(key), *all_there], then=[ops.put(key, names)])
+        elif place.key in silent:  # A put that is applied late must not count for parties that have come since.
+            await self._kv.txn(compare=all_there, then=[ops.put(place.key, b"", lease=place.lease)])
+        else:
             return False
-        first = list(earliest.values())[: self._parties]
-        names = json.dumps([entry.key.removeprefix(self._directory).decode() for entry in first])
-        await self._kv.txn(
-            compare=[
-                ops.absent(self._directory + _ROUND),
-                *[ops.created(entry.key, "=", entry.created) for entry in first],
-            ],
-            then=[ops.put(self._directory + _ROUND, names)],
-        )
         return True
 
     async def _has_ended(self, line: WaitQueue, now: Entry) -> bool:

@@ -55,7 +55,7 @@ async def test_a_party_waits_for_all_others(node: FakeNode, kv: aio.Client) -> N
 
 async def test_a_party_that_gives_up_stays_in_a_round_that_has_begun(node: FakeNode, kv: aio.Client) -> None:
     """The last party comes after the last look of the first one, and before that one has left the line."""
-    first, second, last = (Barrier(kv, "name", 3) for _ in range(3))
+    first, second, last = (Barrier(kv, "name", 3, party=name) for name in "abc")
     node.plan["txn"].append(hold)
     entering = [asyncio.create_task(first.enter(timeout_s=LIMIT_S)), asyncio.create_task(second.enter())]
     await eventually(lambda: node.held, PATIENCE_S)

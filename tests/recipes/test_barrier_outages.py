@@ -197,7 +197,7 @@ async def test_a_party_that_was_cut_off_before_it_read_the_line_notices_the_roun
         serve(connection, request)
         cluster.nodes[0].always |= {"range": hold, "sync": hold}
 
-    missed = Party(await cluster.client(), all_must_finish=all_must_finish)
+    missed = Party(await cluster.client(), all_must_finish=all_must_finish, party="a")
     if rejoins:
         await asyncio.sleep(1)
     cluster.nodes[0].always["acquire"] = answer_and_fall_silent

@@ -185,6 +185,39 @@ async def test_a_restarted_party_counts_once(node, frozen, other, caplog):
     await asyncio.wait([dead])
 
 
+async def test_a_restarted_party_without_a_name_counts_once(node, frozen, other):
+    dead = asyncio.create_task(party(frozen[0], ttl_s=TTL_S))
+    await asyncio.sleep(1)
+    (connection,) = (one for one in node.connections if one.watches)
+    connection.watches.clear()
+    early = asyncio.gather(party(other), party(other))
+    await asyncio.sleep(PATIENCE_S)
+    assert not await other.get("name/.barrier/round")
+    node.store.pass_time(TTL_S + 0.001)
+    assert await ends(early, party(other)) == [[None, None], None]
+    dead.cancel()
+    await asyncio.wait([dead])
+
+
+async def test_the_last_party_needs_no_time_for_the_others_to_show_that_they_are_alive(kv, other):
+    early = asyncio.gather(party(kv), party(kv))
+    await asyncio.sleep(1)
+    last = Barrier(other, "name", 3)
+    await last.enter(timeout_s=0)
+    assert await ends(early, last.leave()) == [[None, None], None]
+
+
+async def test_the_wait_for_a_dead_party_ends_with_the_timeout(node, frozen, other):
+    dead = asyncio.create_task(party(frozen[0], finish, 2))
+    await asyncio.sleep(1)
+    (connection,) = (one for one in node.connections if one.watches)
+    connection.watches.clear()
+    assert await ends(party(other, finish, 2, timeout_s=5)) == [TimeoutError]
+    assert (await other.count("name/")).key_count == 1
+    dead.cancel()
+    await asyncio.wait([dead])
+
+
 async def test_two_live_parties_with_one_name_take_part_in_different_rounds(node, kv):
     twins = [asyncio.create_task(party(kv, finish, 2, party="a")) for _ in range(2)]
     await asyncio.sleep(1)

@@ -260,7 +260,7 @@ async def test_a_party_that_lost_its_lease_during_the_round_gets_lease_lost(
 ) -> None:
     """It was counted, and fell out before it knew: the next round may never come."""
     stopped, clock = frozen
-    entering = asyncio.ensure_future(Barrier(stopped, "name", 2, ttl_s=TTL_S).enter())
+    entering = asyncio.ensure_future(Barrier(stopped, "name", 2, ttl_s=TTL_S, party="a").enter())
     await eventually(lambda: watches(node) == 1, PATIENCE_S)
     node.told_revision = 0
     barrier = Barrier(other, "name", 2)
