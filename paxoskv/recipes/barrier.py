@@ -61,7 +61,8 @@ class Barrier:
     lease. A party in a block keeps its lease through an outage of the whole cluster, however long that lasts.
 
     A barrier is reusable. A party that is too late for one round joins the next. Create a new object for each party.
-    Threads and tasks that share one are separate parties.
+    Threads and tasks that share one are separate parties. As with a lock, other code can leave for a party only until
+    the object is entered again.
 
     timeout_s: how long the block waits for the others, on entry and on exit.
     all_must_finish: with False, this party neither reports its failure nor learns of another's, as with `enter` and
