@@ -161,6 +161,7 @@ async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replica
             "--cluster-token",
             "second",
             f"--revision={FIRST_REVISION}",
+            "--allow-low-revision",
         )
         await replicas.command("restore", backup, "--dir", replicas.root / str(index), *flags)
     await replicas.start(0, 1, 2)

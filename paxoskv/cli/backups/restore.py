@@ -13,14 +13,14 @@ from typing import Any
 
 import click
 
-from paxoskv.backup.first_revision import FROM_THE_CLOCK, UnsafeRevision, first_revision
+from paxoskv.backup.first_revision import UnsafeRevision, first_revision
 from paxoskv.backup.reader import Backup
 from paxoskv.backup.restore import found_node, whole_or_nothing
 from paxoskv.cli.backups.error_messages import opened
 from paxoskv.cli.common.atomic_files import FileName
 from paxoskv.cli.common.failures import DONE, UsageFailure
 from paxoskv.cli.common.options import output_option
-from paxoskv.cli.common.output import count_text, escape, print_document, print_message
+from paxoskv.cli.common.output import count_text, escape, print_document
 from paxoskv.cli.common.signals import interruptible
 from paxoskv.cli.local import create_and_preflight, directory_layout as files
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
@@ -58,6 +58,12 @@ REVISION_MAX = 1 << 60
     metavar="N",
     help="The new cluster's first revision, the same for all members (default: the time in microseconds).",
 )
+@click.option(
+    "--allow-low-revision",
+    "may_be_low",
+    is_flag=True,
+    help="Accept a --revision below the backup's time in microseconds. No earlier cluster may have reached it.",
+)
 @click.option("--without-users", is_flag=True, help="Omit users and roles, so that all clients have full access.")
 @output_option
 def restore_command(
@@ -68,6 +74,7 @@ def restore_command(
     base_port: int | None,
     file: Path | None,
     revision: int | None,
+    may_be_low: bool,
     without_users: bool,
     **founder: str | None,
 ) -> int:
@@ -96,14 +103,14 @@ def restore_command(
     with interruptible(), opened(path, "restore") as backup:
         if is_founder:
             config = _founder(backup, {"dir": None if directory is None else str(directory), **founder}, file)
-            first = _first_revision(backup, revision, is_whole_cluster=len(config.cluster) == 1)
+            first = _first_revision(backup, revision, may_be_low, is_whole_cluster=len(config.cluster) == 1)
             with whole_or_nothing(config.directory, COMMAND):
                 asyncio.run(_found(backup, without_users, first, [], config))
                 save_charter(config.directory / RESTORED_NAME, config)
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
             following = "when all nodes are restored, start them without --bootstrap"
         else:
-            first = _first_revision(backup, revision, is_whole_cluster=True)
+            first = _first_revision(backup, revision, may_be_low, is_whole_cluster=True)
             found = partial(_found, backup, without_users, first, [])
             layout = _local(directory or Path(DEFAULT_DIRECTORY), nodes, base_port, found)
             config = create_and_preflight.read_config(layout, 1)
@@ -112,7 +119,6 @@ def restore_command(
             up = command_line("paxoskv cluster up", dir=layout.directory)
             following = f"start {'it' if count == 1 else 'them'} with: {up}"
     facts = backup.facts
-    _warn_if_low(first, backup)
     if as_json:
         counted = {"revision": first, "keys": facts.keys, "leases": facts.leases}
         counted["users"] = 0 if without_users else facts.users
@@ -123,22 +129,12 @@ def restore_command(
     return DONE
 
 
-def _first_revision(backup: Backup, chosen: int | None, *, is_whole_cluster: bool) -> int:
+def _first_revision(backup: Backup, chosen: int | None, may_be_low: bool, *, is_whole_cluster: bool) -> int:
+    now_us = time.time_ns() // 1000
     try:
-        return first_revision(backup.facts, chosen, time.time_ns() // 1000, is_whole_cluster)
+        return first_revision(backup.facts, chosen, now_us, is_whole_cluster=is_whole_cluster, may_be_low=may_be_low)
     except UnsafeRevision as error:
         raise UsageFailure(str(error)) from None
-
-
-def _warn_if_low(revision: int, backup: Backup) -> None:
-    """Such a revision is not refused, because it is the way to restore a backup whose time is wrong."""
-    if revision < backup.facts.taken_at_us:
-        print_message(
-            f"warning: --revision {revision} is below the backup's time in microseconds. If an earlier cluster has"
-            " reached that revision, the new one issues its fencing tokens again, and a former holder of a lock can"
-            " overwrite the work of a new one. To be safe, remove the new directory, compute"
-            f" {FROM_THE_CLOCK} once, and restore every node with that number"
-        )
 
 
 def _local(

@@ -77,17 +77,20 @@ def test_a_clock_behind_the_revision_of_the_backup_is_refused(call: Call, way) -
 
 @EVERY_WAY
 def test_a_revision_that_the_backup_has_reached_is_refused(call: Call, facts, way) -> None:
-    refused = call("restore", "backup", "--dir", "new", *way, "--revision", str(facts.revision))
+    refused = call("restore", "backup", "--dir", "new", *way, "--revision", str(facts.revision), "--allow-low-revision")
     assert (refused.code, os.listdir()) == (2, ["backup"])
     assert f"--revision must be above {facts.revision}" in refused.err
 
 
-@pytest.mark.parametrize(("behind_us", "warns"), [(1, True), (0, False)])
-def test_a_revision_below_the_time_of_the_backup_is_obeyed_with_a_warning(call: Call, facts, behind_us, warns) -> None:
-    revision = facts.taken_at_us - behind_us
-    outcome = call("restore", "backup", "--dir", "new", *ONE_OF_TWO, "-o", "json", "--revision", str(revision))
-    assert (outcome.code, outcome.document["revision"]) == (0, revision)
-    assert ("fencing tokens again" in outcome.err) == warns
+@EVERY_WAY
+def test_a_revision_below_the_time_of_the_backup_is_refused_unless_it_is_allowed(call: Call, facts, way) -> None:
+    for revision in (facts.revision + 1000, facts.taken_at_us - 1):
+        words = ("restore", "backup", "--dir", "new", *way, "--revision", str(revision))
+        refused = call(*words)
+        assert (refused.code, os.listdir()) == (2, ["backup"])
+        assert re.search("fencing tokens again.* --allow-low-revision", refused.err)
+    allowed = call(*words, "--allow-low-revision", "-o", "json")
+    assert (allowed.code, allowed.document["revision"], allowed.err) == (0, revision, "")
 
 
 async def issue(config: NodeConfig) -> tuple[int, int]:
