@@ -60,8 +60,8 @@ def txn_command(client: ClientOptions, file: str, interactive: bool) -> int:
     Quote words that contain spaces. Double quotes support the escapes \\n \\t \\" \\\\ \\xHH \\uHHHH. # starts a
     comment.
 
-    A delete with an empty prefix, start or end needs --all, or "all": true in JSON. `delete A --from-key` deletes
-    every key from A on.
+    A delete with an empty or missing prefix, start or end needs --all, or "all": true in JSON. `delete A --from-key`
+    deletes every key from A on.
 
     Files for etcdctl also work: an empty line can end each section instead of a heading, and its comparisons and its
     put, get and del are accepted, with all options except --rev and --ignore-value. Only in a file that has none of

@@ -128,6 +128,8 @@ def test_a_deletion_with_an_empty_bound_needs_all(script: str, start: bytes, end
         ({"prefix_base64": ""}, b"", b""),
         ({"start": "", "end": "c"}, b"", b"c"),
         ({"start": "a", "end": ""}, b"a", b""),
+        ({"start": "a"}, b"a", b""),
+        ({"end": "c"}, b"", b"c"),
     ],
 )
 def test_a_deletion_with_an_empty_bound_needs_all_in_json(fields: dict[str, str], start: bytes, end: bytes) -> None:

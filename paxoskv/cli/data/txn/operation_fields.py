@@ -73,11 +73,12 @@ def _delete(**fields: Any) -> ops.Operation[Any]:
         if fields.keys().isdisjoint(_SPAN):
             raise BadRequest("name what to delete: a key, a prefix, or start and end")
         is_all = fields.pop("all", False)
-        empty = next((name for name in _SPAN if fields.get(name) == b""), None)
-        if empty and not is_all:  # as from a variable that is not set
+        bounds = ["prefix"] if "prefix" in fields else ["start", "end"]
+        empty = next((name for name in bounds if fields.get(name, b"") == b""), None)
+        if empty and not is_all:  # as from a variable that is not set, or an encoder that omits empty fields
             raise BadRequest(
-                f"the {empty} is empty, which sets no bound to the keys that are deleted. If you mean that, add --all,"
-                ' or "all": true in JSON'
+                f"the {empty} is empty or missing, which sets no bound to the keys that are deleted. If you mean that,"
+                ' add --all, or "all": true in JSON'
             )
         return ops.delete_range(**fields, everything=is_all)
     if len(fields) == 1:
