@@ -24,7 +24,7 @@ from paxoskv.cli.common.options import (
 )
 from paxoskv.cli.common.output import blob_field, print_document, print_message, table
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
-from paxoskv.cli.security.users import change, print_done
+from paxoskv.cli.security.users import change, print_done, refuse_password_as_role
 from paxoskv.client.admin import users
 from paxoskv.internal.advice import advice
 from paxoskv.kv import permissions
@@ -140,6 +140,7 @@ def forbid_backup_command(client: ClientOptions, role: str) -> int:
 @client_options()
 def delete_command(client: ClientOptions, role: str) -> int:
     """Delete ROLE, and revoke it from all users."""
+    refuse_password_as_role(client, role)
     return change(client, f"role {role} deleted", (permissions.DROP_ROLE, role))
 
 

@@ -78,6 +78,9 @@ def test_a_refused_user_command_says_where_the_password_belongs(run, line):
         "user delete {}",
         "user grant {} admin",
         "user revoke {} admin",
+        "user grant admin {}",
+        "user revoke admin {}",
+        "role delete {}",
         "user password {}",
         "user password {} --drop-old",
         "--user {} user password",
@@ -102,3 +105,9 @@ def test_a_name_with_a_colon_is_created_without_a_password_and_then_works(run, m
     assert run("--user system:backup user password --keep-old")[0] == 0
     code, text = run("--user system:backup user password --keep-old")
     assert (code, "system:*** already has two passwords" in text) == (77, True)
+
+
+def test_a_role_with_a_colon_works(run):
+    assert run("user add reader --no-password")[0] == 0
+    for line in "role allow {} k", "user grant reader {}", "user revoke reader {}", "role delete {}":
+        assert run(line.format("shop:read"))[0] == 0
