@@ -283,3 +283,14 @@ async def test_a_large_input_waits_in_a_temporary_file(
     assert (refused.code, "Set TMPDIR" in refused.err, shell.keys(b"")) == (2, True, [])
     folder.mkdir()
     assert ((await shell("import", path)).out, os.listdir(folder)) == (b"200 created\n", [])
+
+
+@pytest.mark.parametrize(("limit", "code", "copies"), [("9", 0, [b"new/b", b"new/c"]), ("1", 2, [])])
+async def test_a_sorted_range_with_a_filter_is_incomplete_only_if_its_limit_cuts_it(
+    shell: Shell, monkeypatch: pytest.MonkeyPatch, limit: str, code: int, copies: list[bytes]
+) -> None:
+    shell.seed({b"a": b"1", b"b": b"2", b"c": b"3"})
+    listed = await shell("range", "", "--modified-since", "2", "--sort-by", "value", "--limit", limit, "-o", "json")
+    feed(monkeypatch, listed.out)
+    outcome = await shell("import", "-", "--prefix", "new/")
+    assert (outcome.code, shell.keys(b"new/"), "settings" in outcome.err) == (code, copies, False)
