@@ -10,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from paxoskv.net import protocol
 from tests.cli.conftest import Outcome, Shell, Spawn, ending, line
+from tests.client.fake import refuse, serve
 from tests.support import eventually
 
 pytestmark = pytest.mark.core
@@ -129,3 +131,14 @@ async def test_a_process_that_is_left_behind_holds_up_no_watch_and_gets_the_whol
     watch = await spawn("watch", "k", "--revision", "1", "--limit", "1", "--exec", command)
     assert (await ending(watch))[0] == 0
     assert await asyncio.to_thread((tmp_path / "value").read_bytes) == LARGER_THAN_A_PIPE
+
+
+async def test_the_hint_for_a_prefix_with_a_star_needs_no_leader(shell: Shell) -> None:
+    def without_leader(connection, request) -> None:
+        (serve if request[2] == protocol.STALE else refuse(protocol.UNAVAILABLE))(connection, request)
+
+    shell.seed({b"w/*a": b"1"})
+    for node in shell.nodes:
+        node.always["range"] = without_leader
+    told = await shell("watch", "w/*", "--prefix", "--revision", "1", "--limit", "1", timeout_s=20)
+    assert (told.code, told.out) == (0, b"PUT\tw/*a\t1\n")
