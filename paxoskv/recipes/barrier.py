@@ -61,8 +61,8 @@ class Barrier:
     lease. A party in a block keeps its lease through an outage of the whole cluster, however long that lasts.
 
     A barrier is reusable. A party that is too late for one round joins the next. Create a new object for each party.
-    Threads and tasks that share one are separate parties. As with a lock, other code can leave for a party only until
-    the object is entered again.
+    Threads and tasks that share one are separate parties. Other code can `leave` for a party that has had the object to
+    itself since its `enter`.
 
     timeout_s: how long the block waits for the others, on entry and on exit.
     all_must_finish: with False, this party neither reports its failure nor learns of another's, as with `enter` and
@@ -94,6 +94,7 @@ class Barrier:
         self._all_must_finish = all_must_finish
         self._party = to_name("party", party)
         self._has_warned = False
+        self._is_shared = False  # The last party to enter has found another one in this object.
         self._holders = Holders()
 
     def _subject(self) -> Subject:
@@ -136,7 +137,8 @@ class Barrier:
     async def leave(self, timeout_s: float | None = None) -> None:
         """Leave, and wait until all parties of this round have left. Raises: TimeoutError, LeaseLost, after leaving."""
         self._refuse_without_block()
-        place = self._holders.ours(self._holders.places)
+        inside = self._holders.held
+        place = inside[0] if inside and not self._is_shared else self._holders.ours(self._holders.places)
         if place is not None and place.is_in_block:
             place.holder.refuse_others(self._what, "leave it inside its block. Let the block end instead")
         await self._leave(place, timeout_s)
@@ -159,6 +161,7 @@ class Barrier:
             raise RuntimeError(f"{self._what} is already entered: create another object for a second party")
         until_s = until(limit_s)
         place = kind(self._kv, self._directory, self._ttl_s, self._what, me, self._party)
+        self._is_shared = bool(self._holders.places)
         self._holders.add(place)
         try:
             async with asking(self._kv, self._what, until_s):

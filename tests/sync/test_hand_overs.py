@@ -163,14 +163,11 @@ def test_a_lost_lock_can_be_released_and_acquired_again(kv, lock):
     lock.check()
 
 
-def test_a_barrier_can_be_left_on_another_thread_only_after_its_first_entry(kv, node, pool):
+def test_any_thread_leaves_a_barrier_for_its_only_party_in_every_round(kv, node, pool):
     barrier = sync.Barrier(kv, "name", 1, ttl_s=600)
-    pool[0](barrier.enter)
-    pool[1](barrier.leave)
-    pool[0](barrier.enter)
-    with pytest.raises(RuntimeError, match=REUSED):
-        pool[1](barrier.leave)
-    pool[0](barrier.leave)
+    for entering, leaving in (0, 1), (0, 1), (1, 0):
+        pool[entering](barrier.enter)
+        pool[leaving](barrier.leave)
     assert node.store.machine.leases == 0
 
 
