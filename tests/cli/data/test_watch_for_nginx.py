@@ -18,12 +18,13 @@ pytestmark = pytest.mark.skipif(proxies.missing("nginx"), reason="nginx is not i
 
 
 @pytest.mark.parametrize("instances", [[], ["127.0.0.1:81", "127.0.0.1:82"]], ids=["no instance", "two instances"])
-async def test_nginx_accepts_the_list_although_a_lock_is_held_below_its_name(
+async def test_nginx_accepts_the_list_although_locks_and_another_service_are_below_its_name(
     shell: Shell, instances: list[str], tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}:{os.environ['PATH']}")
     shell.seed({b"services/web/%d" % number: one.encode() for number, one in enumerate(instances)})
     shell.seed({b"services/web/migration/.lock/01": b"host7 process 12"})
+    shell.seed({b"services/web/admin/x": b"127.0.0.1:83", b"services/web/694d7a5c1f0e2b03": b""})
     command = shown("docs/commands.md", "--coalesce").split("'")[1]
     watch = "watch", "services/web/", "--prefix", "--initial", "--limit", "1", "--coalesce"
     assert (await shell(*watch, "--exec", f"cd {tmp_path}\n{command}")).code == 0
