@@ -14,9 +14,9 @@ from paxoskv.client.renewal.keepalive import LeaseOwner
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.tracing.decorators import Subject, traced
-from paxoskv.client.typed import is_data
 from paxoskv.client_process.caller_identity import BLOCKED
 from paxoskv.errors import OutcomeUnknown
+from paxoskv.kv.recipe_keys.wait_queues import etcd_lock_name, is_random
 from paxoskv.recipes.base.retry import cancel_all
 from paxoskv.recipes.base.wait_queue import to_store
 from paxoskv.recipes.registration_keeper import RegistrationKeeper
@@ -121,10 +121,11 @@ class Registration:
     async def members(kv: Store, name: Text) -> list[Entry]:
         """Return the instances of a service: the keys directly below its name, including those put there by hand."""
         store, folder = to_store(kv), to_key(name) + b"/"
-        return [entry async for entry in store.scan(folder) if _is_member(store, folder, entry)]
+        return [entry async for entry in store.scan(folder) if _is_member(folder, entry)]
 
 
-def _is_member(kv: Store, folder: bytes, entry: Entry) -> bool:
+def _is_member(folder: bytes, entry: Entry) -> bool:
     """A deeper key is that of a nested service or another recipe. An empty one may be the lock of a client of etcd."""
     is_deeper = b"/" in entry.key.removeprefix(folder).lstrip(b"/")  # An instance may end the name with a slash.
-    return not is_deeper and is_data(kv, folder, entry.key, entry)
+    is_lock = not entry.value and is_random(entry.lease) and etcd_lock_name(entry.key, entry.lease)
+    return not (is_deeper or is_lock)

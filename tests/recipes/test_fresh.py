@@ -350,6 +350,13 @@ async def test_the_members_of_a_service_are_the_keys_directly_below_its_name(kv)
 
 @pytest.mark.parametrize(("value", "count"), [("", 0), ("10.0.0.7:80", 1)])
 async def test_an_instance_of_a_client_of_etcd_is_a_member_but_its_lock_is_not(kv, value, count):
-    async with kv.lease(600) as lease:
-        await kv.put(f"web/{lease.id:x}", value, lease=lease)
+    async with aio.Lock(kv, "other", ttl_s=600) as lock:
+        lease = (await kv.get(lock.key)).entry.lease  # Its number is as large as those of etcd.
+        await kv.put(f"web/{lease:x}", value, lease=lease)
         assert len(await Registration.members(kv, "web")) == count
+
+
+async def test_an_instance_whose_id_happens_to_be_the_number_of_its_lease_is_a_member(kv):
+    async with kv.lease(600) as lease:
+        await kv.put(f"web/{lease.id}", "", lease=lease)
+        assert [entry.key for entry in await Registration.members(kv, "web")] == [b"web/1"]
