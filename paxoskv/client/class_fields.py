@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, get_type_hints
 
 MISSING: Any = object()
@@ -103,3 +103,12 @@ def computed_names(kind: Any) -> frozenset[str]:
     """Return the names and aliases of a class's computed fields. A view omits them, but pydantic writes them."""
     fields = kind.__pydantic_decorators__.computed_fields if hasattr(kind, "__pydantic_decorators__") else {}
     return frozenset(fields) | {field.info.alias for field in fields.values() if field.info.alias}
+
+
+def computed_members(owner: Any) -> dict[str, Any]:
+    """Return what pydantic writes for an object's computed fields, under their names and their aliases."""
+    kind: type = type(owner)
+    if not (names := computed_names(kind)):
+        return {}
+    write = partial(owner.__pydantic_serializer__.to_python, owner, mode="json", warnings=False)
+    return {name: one for name, one in (write(by_alias=False) | write(by_alias=True)).items() if name in names}

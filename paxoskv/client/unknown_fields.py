@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Generic, NamedTuple, TypeGuard, TypeVar
 
-from paxoskv.client.class_fields import accepted_names, array_length, computed_names
+from paxoskv.client.class_fields import accepted_names, array_length, computed_members, computed_names
 from paxoskv.client.codecs import CheckedCodec, Codec, decode_value
 from paxoskv.client.value_parts import (
     Contents,
@@ -62,6 +62,13 @@ class _Original:
         """Return the dropped names, except other spellings of the fields of the class, and those that it computes."""
         kind: type = type(self.owner)
         return [name for name in self.dropped if name not in accepted_names(kind) and name not in computed_names(kind)]
+
+    def dropped_for(self, successor: object) -> dict[str, Any]:
+        """Return the dropped members for the object that continues this one. Computed ones follow its fields."""
+        kind: type = type(self.owner)
+        stale = computed_names(kind) & self.dropped.keys()
+        now = computed_members(successor) if stale else {}
+        return {name: now.get(name, one) for name, one in self.dropped.items() if name in now or name not in stale}
 
 
 class _Reading(NamedTuple):
@@ -214,7 +221,8 @@ class _Origins:
         for at, inner in part.parts.items():
             value[at] = self._completed(inner, names)
         if type(value) is dict and (original := self._of.get(part)):
-            value |= {name: one for name, one in original.dropped.items() if name in names and name not in value}
+            dropped = original.dropped_for(part.owner)
+            value |= {name: one for name, one in dropped.items() if name in names and name not in value}
         return value
 
     def _assign(self, part: Part, original: _Original) -> None:
