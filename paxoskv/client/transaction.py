@@ -44,8 +44,8 @@ _TOO_MANY = (
     " {}. Scan a longer prefix, or keep a count in one key that every writer changes"
 )
 _PUT_AGAIN = (
-    "not written: the work has deleted {} keys and put them again, which takes two operations each, but {}. Leave out"
-    " those deletes: a put alone replaces the value, and keeps the key's `created`"
+    "not written: a key that the work deletes and puts again takes two operations (it has {} of those), but {}. Write"
+    " fewer keys, or leave out those deletes: a put alone replaces the value, and keeps the key's `created`"
 )
 
 _AWAITED_NONE = ("object NoneType can't be used in 'await' expression", "'NoneType' object can't be awaited")

@@ -168,7 +168,7 @@ async def test_more_keys_that_are_deleted_and_put_again_are_refused(kv, blocking
     async def work(transaction):
         put_again(count, transaction)
 
-    message = rf"deleted {count} keys and put them again.* at most 128 .* Leave out those deletes"
+    message = rf"puts again .* has {count} of those.* at most 128 .* fewer keys, or leave out those deletes"
     with pytest.raises(TooLarge, match=message):
         await kv.transact(work)
     with pytest.raises(TooLarge, match=message):
