@@ -66,7 +66,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure with throwaway clusters. `page` runs the others, except `bare`, `growth`, `queue` and `width`."""
+    """Measure with throwaway clusters. `page` runs the others, except `bare` and `growth`."""
     require_proc()
     # pip compiles what it installs. In a checkout with PYTHONDONTWRITEBYTECODE, each node would compile at every start.
     if not compileall.compile_dir(Path(paxoskv.__file__).parent, quiet=2):
@@ -255,8 +255,7 @@ def queue_command(rounds: int | None, output: str, **options: Any) -> None:
 @output_option
 def width_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
     """Measure common commands, calls and views of the web page on a large store. A round takes about two minutes."""
-    table = width.measure(rounds=rounds or width.ROUNDS, etcd=etcd if has_rival else None, **options)
-    click.echo(json.dumps(table.document()) if output == "json" else width.markdown(table))
+    _show(width.measure(rounds=rounds or width.ROUNDS, etcd=etcd if has_rival else None, **options), output)
 
 
 @main.command("page")

@@ -16,7 +16,7 @@ from queue import Empty, SimpleQueue
 import click
 
 from scripts.cluster import cluster
-from scripts.etcd.tools import Missing
+from scripts.etcd.tools import Missing, program
 from scripts.measure.locks import start_redis
 from scripts.measure.meters import processor_s, resident_mb
 from scripts.measure.results import OURS, Figures, Table, shortened
@@ -32,10 +32,17 @@ _DAY_S = 86_400
 _PATIENCE_S = 60
 
 
+def require_programs() -> None:
+    """Raises: Missing, without arq or Redis."""
+    if find_spec("arq") is None:
+        raise Missing("the rival is not installed: pip install arq")
+    program("redis-server", "redis-server")
+
+
 def measure(parent: Path, rounds: int, waiting: int, burst: int, has_rival: bool) -> Table:
     """Return the figures of both. They run at once, and take turns. waiting: how many items are due tomorrow."""
-    if has_rival and find_spec("arq") is None:
-        raise Missing("the rival is not installed: pip install arq")
+    if has_rival:
+        require_programs()
     labels = {OURS: OURS, "arq": "arq on one Redis"} if has_rival else {OURS: OURS}
     table = Table(labels, title=f"{waiting:,} items wait")
     with ExitStack() as stack:

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, recovery, size
+from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, recovery, size, timed_items, width
 from scripts.measure.results import Results, Table
 from scripts.measure.rigs import Work, go_program
 
@@ -39,6 +39,9 @@ def steps(options: loads.Options, keys: int) -> Iterator[Step]:
         for work in map(Work.parse, comparison.rows.split()):
             yield Step(name, str(work), partial(loads.measure, comparison, replace(options, rows=[work])))
     yield Step("locks", None, partial(locks.measure, parent, rounds or locks.ROUNDS, options.seconds, etcd))
+    items = timed_items.WAITING, timed_items.BURST
+    yield Step("queue", None, partial(timed_items.measure, parent, rounds or timed_items.ROUNDS, *items, True))
+    yield Step("width", None, partial(width.measure, parent, rounds or width.ROUNDS, width.KEYS, etcd, options.beside))
     yield Step("overload", None, partial(overload.measure, parent, rounds or overload.ROUNDS, etcd))
     yield Step("recovery", None, partial(recovery.measure, parent, rounds or recovery.ROUNDS))
     yield Step("size", None, partial(size.measure, parent, keys, rounds or size.ROUNDS, etcd))
@@ -98,7 +101,9 @@ def _require_programs(etcd: str, names: Collection[str]) -> None:
     loads.etcd_label(etcd)
     if "locks" in names:
         locks.require_programs(locks.RIVALS)
-    if "size" in names or "compare" in names:  # Both use etcdctl.
+    if "queue" in names:
+        timed_items.require_programs()
+    if any(name in names for name in ("size", "compare", "width")):  # They use etcdctl.
         size.require_programs()
     if "distance" in names:
         distance.require_programs()

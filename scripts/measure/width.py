@@ -26,8 +26,7 @@ from scripts.etcd.tools import program
 from scripts.measure.etcd_flags import ETCD_FLAGS
 from scripts.measure.loads import etcd_label
 from scripts.measure.meters import settle
-from scripts.measure.page import aligned
-from scripts.measure.results import OURS, Table, rounded, two_digits
+from scripts.measure.results import OURS, Table
 from scripts.measure.rigs import HERE, _process, _read_line
 from scripts.measure.width_load import CUSTOMERS, pairs
 
@@ -58,20 +57,6 @@ def measure(parent: Path, rounds: int, keys: int, etcd: str | None, beside: str 
                 for row, took_s in turn:
                     table.rows.setdefault(row, {}).setdefault(side, []).append({"value": round(1000 * took_s, 2)})
     return table
-
-
-def markdown(table: Table) -> str:
-    """Return our medians with their ranges, and how many times as long each other side takes."""
-    lines = []
-    for row, turns in table.rows.items():
-        ours = table.spread(row, OURS, "value")
-        lines.append(line := [row, f"{rounded(ours.median)} ({rounded(ours.least)} to {rounded(ours.most)})"])
-        for rival in table.rivals:
-            ratio = table.ratio(row, rival, "value") if rival in turns else None
-            theirs = rounded(table.spread(row, rival, "value").median) if ratio else ""
-            line += [theirs, f"**{two_digits(1 / ratio.median)}**" if ratio else ""]
-    rivals = [title for rival in table.rivals for title in (table.labels[rival], "paxoskv's speed")]
-    return aligned([table.title, OURS, *rivals], lines)
 
 
 class _Turn:

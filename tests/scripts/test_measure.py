@@ -20,7 +20,20 @@ import pytest
 from click.testing import CliRunner
 
 from scripts.etcd.tools import Missing, etcd_source
-from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, recovery, size, whole_run
+from scripts.measure import (
+    bad_links,
+    busy,
+    distance,
+    loads,
+    locks,
+    overload,
+    page,
+    recovery,
+    size,
+    timed_items,
+    whole_run,
+    width,
+)
 from scripts.measure.__main__ import main
 from scripts.measure.chart import AXIS_LEFT, AXIS_RIGHT, chart
 from scripts.measure.loads import COMPARISONS
@@ -94,7 +107,7 @@ def test_the_page_its_chart_and_the_readme_show_the_stored_results(stored):
 
 
 def test_every_command_and_every_row_is_on_the_page(stored):
-    assert set(stored.tables) == set(main.commands) - {"page", "bare", "growth", "queue", "width"}
+    assert set(stored.tables) == set(main.commands) - {"page", "bare", "growth"}
     for name in page.COMPARED:
         assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in COMPARISONS[name].rows.split()]
 
@@ -173,6 +186,12 @@ def test_a_figure_of_zero_has_no_ratio():
     turns = {"paxoskv": [{"value": 2.0}] * 3, "etcd": [{"value": 0.0}, {"value": 0.0}, {"value": 1.0}]}
     table = Table({"paxoskv": "paxoskv", "etcd": "etcd"}, {"memory, MB": turns})
     assert page.markdown(table).split()[-6:] == ["|", "2.00", "|", "0", "|", "|"]
+
+
+def test_a_call_that_the_rival_lacks_has_only_our_figure():
+    turns = {"paxoskv": [{"value": value} for value in (1.0, 2.0, 4.0)]}
+    table = Table({"paxoskv": "paxoskv", "etcd": "etcd"}, {"import": turns})
+    assert " ".join(page.markdown(table).split()).endswith("| import | 2.00 (1.00 to 4.00) | | |")
 
 
 def test_the_top_rate_follows_from_the_leaders_processor_time(stored):
@@ -307,8 +326,8 @@ def run(stored, machine, tmp_path, monkeypatch):
 
     names = {comparison: name for name, comparison in COMPARISONS.items()}
     monkeypatch.setattr(loads, "measure", lambda comparison, options: take(names[comparison], str(*options.rows)))
-    for module in (locks, overload, recovery, size, distance, bad_links):
-        name = module.__name__.rpartition(".")[2].replace("_", "-")
+    for module in (locks, timed_items, width, overload, recovery, size, distance, bad_links):
+        name = module.__name__.rpartition(".")[2].replace("timed_items", "queue").replace("_", "-")
         monkeypatch.setattr(module, "measure", lambda *_, name=name: take(name))
     monkeypatch.setattr(whole_run, "_require_programs", lambda etcd, names: None)
     monkeypatch.setattr(page, "machine", lambda seconds: stored.machine | {"commit": made.commit, "version": "9.9"})
@@ -361,6 +380,7 @@ def test_the_page_names_a_table_that_was_measured_on_another_processor(run, stor
     ("name", "row", "times", "words"),
     [
         ("size", "restart, CPU seconds", 500, "MB of data takes 500 times etcd's CPU time."),
+        ("width", "`ls`", 500, "with many keys, `ls` takes 500 times as long as with etcd."),
         ("compare", "put:8:1000000", 0.002, '0.0020 times the rate of etcd in the test "put, 8 clients, 1 MB".'),
     ],
 )
@@ -454,6 +474,7 @@ def test_every_operation_is_measured_beside_etcd_and_another_build(measure, comm
         ["recovery"],
         pytest.param(["locks", "--seconds=0.1", "--rival=etcd"], marks=needs_etcd),
         pytest.param(["size", "--keys=100", "--no-rival"], marks=needs_etcd),
+        ["width", "--keys=10000", "--no-rival"],
     ],
 )
 def test_single_figures_are_measured(measure, arguments):
