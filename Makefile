@@ -18,9 +18,9 @@ INSTALLED := .venv/.installed
 # The programs in .venv hold its absolute path, so it is made anew after the clone was moved or copied.
 MADE_IN := .venv/.made-in
 MOVED := $(shell test -s $(MADE_IN) && test "$$(cat $(MADE_IN))" != "$$(pwd -P)" && echo moved)
-# What to look for, the version in .ci/constraints.txt first; `make setup PYTHON=/path/to/python` decides otherwise.
+# What to look for, the newest supported version first; `make setup PYTHON=/path/to/python` decides otherwise.
 PYTHON ?=
-PYTHONS := $(or $(PYTHON),python3.11 python3 python3.12 python3.13 python3.14 python3.15)
+PYTHONS := $(or $(PYTHON),python3.15 python3.14 python3.13 python3.12 python3.11 python3)
 # Of a new cluster: clients of node 1 connect to the port after it.
 BASE_PORT ?=
 # Parallel processes. By default two cores are kept busy, which takes four test processes: tests wait half of the time.

@@ -63,7 +63,7 @@ def test_the_constraints_name_exact_versions_and_nothing_else() -> None:
 
 @pytest.mark.parametrize("system", ["linux x86_64", "darwin x86_64", "darwin arm64"])
 def test_the_constraints_name_one_version_of_each_package_on_each_system(system: str) -> None:
-    """A package has two lines if its newest version lacks a wheel for some Macs."""
+    """A package has two lines if its newest version lacks a wheel for some Macs, or needs a newer Python."""
     lines = (ROOT / ".ci" / "constraints.txt").read_text(encoding="utf-8").splitlines()
     pins = [Requirement(line.partition("#")[0]) for line in lines]
     platform, machine = system.split()

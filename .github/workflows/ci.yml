@@ -29,8 +29,8 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: |
-            3.15
             3.11
+            3.15
       - uses: mamba-org/setup-micromamba@v3  # it fetches another build of SQLite
         with:
           init-shell: none
@@ -74,7 +74,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: make setup
       # These steps of a release draw new seeds each time. Their logs name each seed that has failed.
       - run: make seeds

@@ -117,10 +117,10 @@ STEPS = {
         f"{_VERIFY} --seconds 30 --nodes 5 && {_VERIFY} --seconds 60 --recipes",
     ),
     "hosts": Step("waiting", "The tests inside real servers", f"{_AS_USER} python {_PYTEST} tests/hosts"),
-    "hosts-newest": Step(
+    "hosts-oldest": Step(
         "waiting",
-        "Real servers on the newest Python",
-        f".ci/set-up-newest -e '.[dev]' && {_AS_USER} .venv/newest/bin/python {_PYTEST} tests/hosts SIZE",
+        "Real servers on the oldest Python",
+        f".ci/set-up-oldest -e '.[dev]' && {_AS_USER} .venv/oldest/bin/python {_PYTEST} tests/hosts SIZE",
         sample="-m 'not long'",
     ),
     "etcd": Step(
