@@ -19,7 +19,6 @@ from paxoskv.kv.apply.atomic_change import StoreChange
 from paxoskv.kv.apply.execution import cas, execute, plain_transaction
 from paxoskv.kv.command_schema import Command
 from paxoskv.kv.commands import EXTEND, KEEP_ALIVE, PUT, RESUME, SHARED
-from paxoskv.kv.limits import Caps
 from paxoskv.kv.operations import LARGE_STORE, PUT_WITH, STRICT_EXPIRY
 from paxoskv.kv.permissions import READ, WRITE, Permissions
 from paxoskv.kv.recipe_keys import wait_queues
@@ -299,7 +298,8 @@ class Machine(MachineState):
         if command.limit == "quota_bytes":
             self.set_quota_bytes = command.value
         else:
-            self.caps = Caps(**self.caps._asdict() | {command.limit: command.value})
+            change: dict[str, Any] = {command.limit: command.value}
+            self.caps = self.caps._replace(**change)
         return self._reply(APPLIED)
 
     # Leases

@@ -158,12 +158,12 @@ def _sort_on_disk(
     import sqlite3
 
     async def fetch(kv: Client) -> CountOfKeys:
-        count = await kv.count(**which | {"created": (0, 0), "modified": (0, 0)})
+        count = await kv.count(**{**which, "created": (0, 0), "modified": (0, 0)})
         pages = kv._pages(
             descending=descending,
             limit=limit + 1 if limit and by == "key" else None,
             keys_only=listing.keys_only and by != "value",
-            **which | {"revision": count.revision or None},
+            **{**which, "revision": count.revision or None},
         )
         async for page in pages:
             shown = [entry._replace(value=b"") for entry in page] if listing.keys_only and by == "value" else page

@@ -446,7 +446,9 @@ class LiveClient(ssl.SSLContext):
         context = self._context()
         if self._is_revoked is not None:
             context.sslobject_class = _RevocableSide
-        side = context.wrap_bio(*arguments, **named | ({"server_hostname": self._host} if self._host else {}))
+        if self._host:
+            named["server_hostname"] = self._host
+        side = context.wrap_bio(*arguments, **named)
         if isinstance(side, _RevocableSide):
             side.is_revoked = self._is_revoked
         return side

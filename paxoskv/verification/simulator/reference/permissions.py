@@ -140,12 +140,12 @@ def _touched(deed: Deed) -> list[Touch]:
             touch for branch in (then, otherwise) for one in branch for touch in _touched(one)
         ]
     definition = OPERATIONS[op]
-    interval = tuple(arguments[:2]) if definition.has_interval else (arguments[0], None)
+    start, end = arguments[:2] if definition.has_interval else (arguments[0], None)
     options = arguments[3] if definition.revealing_options else 0
     does = [READ] if definition.reveals or options & definition.revealing_options else []
     if definition.writes:
         does.append(WRITE)
-    return [(access, *interval) for access in does]
+    return [(access, start, end) for access in does]
 
 
 def _attached(deed: Deed) -> list[int]:
