@@ -1,5 +1,6 @@
 """The estimates of a state's memory, and of what a command adds to it."""
 
+import gc
 import sys
 import tracemalloc
 
@@ -51,11 +52,14 @@ FILLINGS = {
 @pytest.mark.parametrize("filling", FILLINGS)
 def test_the_estimate_follows_the_allocated_memory(filling):
     driver = Driver(KvLimits() if filling == "history" else KvLimits(history_events_max=16))
+    # This empties Python's free lists. tracemalloc misses objects that come from them, and counts those in them.
+    gc.collect()
     tracemalloc.start()
     try:
         for at in range(1, COUNT + 1):
             driver.slot(*FILLINGS[filling](at))
         driver.machine.rights.trail.clear()  # as a node does
+        gc.collect()
         allocated, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()

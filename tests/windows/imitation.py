@@ -31,6 +31,7 @@ def pose():
     for name in LIBRARIES.split():
         importlib.import_module(name)
     sys.modules.update(dict.fromkeys(MISSING_MODULES.split()), msvcrt=mock.Mock())
+    asyncio.new_event_loop().close()  # Python chooses the kind of its loops by the platform, when it makes the first.
     signal.SIGBREAK = signal.SIGQUIT
     for module, names in MISSING_NAMES.items():
         for name in names.split():

@@ -30,11 +30,12 @@ from tests.support import eventually
 PRINTING = "import os; print(*(os.environ['PAXOSKV_LOCK_' + name] for name in ('NAME', 'KEY', 'TOKEN')))"
 WORKING = "import os, signal; print(os.getpid(), os.getppid(), flush=True); signal.pause()"
 WAITING = """
-import signal, sys
+import signal, sys, time
 for number in (signal.SIGTERM, signal.SIGINT):
     signal.signal(number, lambda number, frame: sys.exit(40 + number))
 print("started", flush=True)
-signal.pause()
+while True:
+    time.sleep(0.05)  # `signal.pause` would miss a signal that has come just before it.
 """
 """Leaves with exit code 40 + the number of the signal that it gets."""
 
