@@ -88,9 +88,11 @@ def hosts() -> Iterator[Hosts]:
                 namespaces[node] = stack.enter_context(_opened(_OWN_NAMESPACE, os.O_RDONLY))
                 devices[node] = stack.enter_context(_opened("/dev/net/tun", os.O_RDWR))
                 _connect(node, devices[node])
-        context = get_context("fork")  # the relay inherits the devices
+        # A fork could deadlock if this process has threads. A spawned one gets descriptors only within connections.
+        context = get_context("spawn")
+        passed = {node: stack.enter_context(Connection(os.dup(device))) for node, device in devices.items()}
         receiver, sender = map(stack.enter_context, context.Pipe(duplex=False))
-        relay = context.Process(target=_relay, args=(devices, receiver), daemon=True)
+        relay = context.Process(target=_relay, args=(passed, receiver), daemon=True)
         relay.start()
         stack.callback(relay.join)
         stack.callback(relay.kill)
@@ -105,7 +107,8 @@ def _connect(node: int, device: int) -> None:
     subprocess.run(["ip", "-batch", "-"], input="\n".join(steps), text=True, check=True)
 
 
-def _relay(devices: dict[int, int], orders: Connection) -> None:
+def _relay(passed: dict[int, Connection], orders: Connection) -> None:
+    devices = {node: connection.fileno() for node, connection in passed.items()}
     weather, order = Weather(), itertools.count()
     senders = {device: node for node, device in devices.items()}
     travelling: list[tuple[float, int, bytes]] = []
