@@ -55,7 +55,8 @@ def python_with(requirements: str, directory: Path) -> Path:
     """Return the Python of a virtual environment in `directory` with these packages. It is made once."""
     python, stamp = directory / "bin/python", directory / "requirements"
     if not stamp.exists() or stamp.read_text() != requirements:
-        output(sys.executable, "-m", "venv", "--clear", directory)
+        # Patroni runs as another user, who cannot follow links that lead through root's home.
+        output(Path(sys.executable).resolve(), "-m", "venv", "--clear", directory)
         output(python, "-m", "pip", "install", *requirements.split())
         stamp.write_text(requirements)
     return python
