@@ -10,6 +10,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 OURS = "paxoskv"
+OWN_FACTS = ("commit", "version", "processor", "software")
+"""The facts about a run in which the tables of one page may differ."""
 Figures = dict[str, float]
 Turns = dict[str, list[Figures]]
 """The figures of each round, by who was measured."""
@@ -32,7 +34,7 @@ class Table(msgspec.Struct):
     """One table of the page. labels: what to call each side in a heading. rows: by their names.
 
     title: what all rows have in common, for the corner.
-    commit, version, processor: those of the table, if it is from an earlier run than `Results.machine` describes.
+    commit, version, processor, software: the table's, if it is from an earlier run than `Results.machine` describes.
     """
 
     labels: dict[str, str]
@@ -42,6 +44,7 @@ class Table(msgspec.Struct):
     commit: str = ""
     version: str = ""
     processor: str = ""
+    software: str = ""
 
     @property
     def rivals(self) -> list[str]:
@@ -78,6 +81,10 @@ class Results(msgspec.Struct):
 
     machine: dict[str, str] = {}
     tables: dict[str, Table] = {}
+
+    def fact(self, table: str, name: str) -> str:
+        """Return one of the OWN_FACTS of the run that has measured a table."""
+        return getattr(self.tables[table], name) or self.machine[name]
 
 
 def shortened(figures: Figures) -> Figures:

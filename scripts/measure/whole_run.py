@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 import click
+import msgspec
 
 from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, recovery, size, timed_items, width
-from scripts.measure.results import Results, Table
+from scripts.measure.results import OWN_FACTS, Results, Table
 from scripts.measure.rigs import Work, go_program
 
 UNFINISHED = Path("build/measure.json")
@@ -87,13 +88,13 @@ def _stored_tables(names: Collection[str], machine: dict[str, str]) -> dict[str,
         return {}
     stored = page.read(page.ROOT / page.RESULTS)
     for name, fact in machine.items():
-        if name not in ("commit", "version", "processor") and stored.machine.get(name) != fact:
+        if name not in OWN_FACTS and stored.machine.get(name) != fact:
             raise click.ClickException(f"the other tables were measured with another {name}. Leave out --only")
-    for table in stored.tables.values():
-        table.commit = table.commit or stored.machine["commit"]
-        table.version = table.version or stored.machine["version"]
-        table.processor = table.processor or stored.machine["processor"]
-    return {name: table for name, table in stored.tables.items() if name in names}
+    return {
+        name: msgspec.structs.replace(table, **{fact: stored.fact(name, fact) for fact in OWN_FACTS})
+        for name, table in stored.tables.items()
+        if name in names
+    }
 
 
 def _require_programs(etcd: str, names: Collection[str]) -> None:

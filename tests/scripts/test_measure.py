@@ -376,6 +376,13 @@ def test_the_page_names_a_table_that_was_measured_on_another_processor(run, stor
     assert '"Failover and start" and "A large state" were measured on Fast.' in " ".join(run.page().split())
 
 
+def test_the_page_names_a_table_that_was_measured_with_another_python(run, stored):
+    for software, options in (("Python 3.1", []), ("Python 3.2", ["--only=size"])):
+        stored.machine["software"] = software
+        assert run.invoke(*options).exit_code == 0
+    assert 'Python 3.1. "A large state" was measured with Python 3.2.' in " ".join(run.page().split())
+
+
 @pytest.mark.parametrize(
     ("name", "row", "times", "words"),
     [
