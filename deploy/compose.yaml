@@ -5,8 +5,7 @@
 # Build the image in a checkout:
 #   podman build -t localhost/paxoskv -f deploy/Containerfile .
 #
-# Run all other commands in deploy/. Found the cluster, once only. If you wipe the nodes, do all of it again. They need
-# a new token, or clients that are still running take them for the old cluster:
+# Run all other commands in deploy/. Found the cluster, once only. If you wipe the nodes, do all of it again:
 #   podman volume inspect deploy_backups >/dev/null 2>&1 || podman volume create deploy_backups
 #   echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
 #   PAXOSKV_BOOTSTRAP=true podman compose up -d --wait

@@ -25,8 +25,7 @@
 #   kubectl apply -f kubernetes.yaml && kubectl rollout status statefulset/paxoskv
 #   kubectl delete configmap paxoskv-founding
 # Be sure to delete the config map. Otherwise nodes that lose their volumes create a second cluster instead of rejoining.
-# If you wipe all nodes to begin again, delete the secret paxoskv-token too. They need a new token, or clients that are
-# still running take them for the old cluster.
+# If you wipe all nodes to begin again, delete the secret paxoskv-token too.
 #
 # A node that loses its volume rejoins automatically as a new member with a new number, provided that a majority is
 # still running. To replace a volume on purpose, one node at a time:

@@ -39,8 +39,8 @@ class WatchKeepalive:
     A node that is cut off refuses the read, and a stalled one does not answer. The channel leaves either, and the
     watches resume on another node. A healthy node's answer gives the revision up to which the watches have all events.
 
-    If that is lower than one they have reached, the nodes were founded again with the same token. on_founded_again:
-    called then, after the watches have ended.
+    If that is lower than one they have reached, all nodes have started from old copies of their directories. Those have
+    the identity of the originals, so no welcome shows it. on_founded_again: called then, after the watches have ended.
     """
 
     def __init__(self, channel: Channel, background: BackgroundTasks, on_founded_again: Callable[[], None]) -> None:
@@ -99,7 +99,7 @@ class WatchKeepalive:
         checked, streams = reply_validation.sync_answer(answer), self._channel.streams
         if checked.revision < min(reached, streams.reached):  # a concurrent read may have started over already
             what = f"the store is at revision {checked.revision}, but a watch had reached {reached}"
-            why = "its nodes were wiped or restored without a new cluster token"
+            why = "its nodes were wiped, or have started from old copies of their directories"
             streams.start_over(AnotherCluster(f"{what}, so {why}. Read the keys again, and start a new watch"))
             self._on_founded_again()
         streams.on_progress(checked.revision, True)

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from paxoskv.client.arguments import parse_endpoint
 from paxoskv.client.client import Client
+from paxoskv.client.transport.cluster_identity import ClusterIdentity
 from paxoskv.client.transport.login import Security, to_login
 from paxoskv.client.transport.probe import Destination
 from paxoskv.client.transport.reply_validation import checked
@@ -58,7 +59,8 @@ async def ask_each(
         try:
             node = Destination(parse_endpoint(row["endpoint"]), security)
             await node.look_up(silence_s)
-            async with node.probing(silence_s, row.get("cluster"), is_diagnostic=True) as probe:
+            cluster = ClusterIdentity(row["cluster"]) if "cluster" in row else None
+            async with node.probing(silence_s, cluster, is_diagnostic=True) as probe:
                 if probe.connection.node != row["node"]:  # a load balancer may lead to another node each time
                     raise Unavailable(f"{row['endpoint']}: node {probe.connection.node} answers there now")
                 return await probe.ask(silence_s, parse, kind, *fields)

@@ -192,6 +192,7 @@ def answers(rng: Random, number: int = 1) -> list[Tree]:
     columns = {"keys": (b"a", b"b"), "values": (b"value", b""), "numbers": bytes(range(64))}
     single: list[Tree] = [
         (protocol.MAGIC, protocol.PROTOCOL, CLUSTER, NODE, NODE, "127.0.0.1:7301", (), (protocol.BUNDLES,)),
+        (protocol.MAGIC, protocol.PROTOCOL, CLUSTER, NODE, 0, "", (), (protocol.INCARNATIONS,), ((NODE, "a1"),)),
         (protocol.MAGIC, 0, "no"),
         (number, protocol.OK, ballot, (0, 13, 41)),
         (number, protocol.OK, ballot, (0, 13, 41, 1)),

@@ -1,4 +1,4 @@
-"""Nodes that are wiped and founded with the same token end a client's watches. A node that is behind does not."""
+"""Nodes that keep their identity but lose their state end a client's watches. A node that is behind does not."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ async def test_the_watch_ends_and_other_calls_go_on_in_a_new_session(node: FakeN
         async with aio.connect(node.endpoint) as new:
             for _ in range(3):
                 await new.put("theirs", "v")
-            with pytest.raises(paxoskv.AnotherCluster, match="without a new cluster token"):
+            with pytest.raises(paxoskv.AnotherCluster, match="old copies of their directories"):
                 await watch.next(PATIENCE_S)
             await old.put("ours", "v")
             assert (await new.get("ours")).value == b"v"

@@ -3,7 +3,8 @@
 Where to start reading: a request passes through `session` with `session_numbers` (exactly once), `request_multiplexer`
 (sending and deadlines), `request` (retries), `endpoint_selection` (choosing a node) and `connection` with `tls`,
 `login` and `client_name`. Its reply passes through `reply_validation`. `cluster_features` knows what the cluster
-supports, and `outage_detection` whether it serves. A write waits in `write_window` while too many others are open.
+supports, `cluster_identity` whether a node belongs to it, and `outage_detection` whether it serves. A write waits in
+`write_window` while too many others are open.
 
 - In the background: `background_tasks` (tasks and cleanups), and `watch_streams` (resumes watches) with `watch_events`.
 - `probe` is a separate connection to one given node. `routes` lets an embedded client reach its nodes.

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from os import urandom
 from typing import NamedTuple
 
+from paxoskv.client.transport.cluster_identity import UNKNOWN, ClusterIdentity
 from paxoskv.kv import commands, operations
 
 STEP_BYTES = 5
@@ -32,7 +33,7 @@ class Leftover(NamedTuple):
     disturbs_parent: the command closes a session that the parent may still use, so only `Writer.settle_all` sends it.
     """
 
-    cluster: str
+    cluster: ClusterIdentity
     id: int
     slot: int
     command: bytes
@@ -41,9 +42,9 @@ class Leftover(NamedTuple):
     def precedes(self, session: Session) -> bool:
         """Whether a session that was opened later is one of the same cluster, as far as a client can tell.
 
-        Nodes that were wiped and founded with the same token count their sessions and slots from the start again.
+        Nodes that all start from old copies of their directories keep their identity, but give out numbers again.
         """
-        return self.cluster == session.cluster and self.id < session.id and self.slot < session.slot
+        return not self.cluster.contradicts(session.cluster) and self.id < session.id and self.slot < session.slot
 
 
 class Session:
@@ -58,7 +59,7 @@ class Session:
 
     __slots__ = ("_finished", "_unacked", "acked", "begun", "cluster", "id", "in_doubt", "is_exhausted", "slot")
 
-    def __init__(self, id: int, cluster: str = "", slot: int = 0) -> None:
+    def __init__(self, id: int, cluster: ClusterIdentity = UNKNOWN, slot: int = 0) -> None:
         self.id = id
         self.cluster = cluster
         self.slot = slot

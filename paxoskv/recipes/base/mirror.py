@@ -177,7 +177,7 @@ class Mirror:
         if revision < self.revision and not self._follows_new_cluster:
             raise AnotherCluster(
                 f"the store is at revision {revision}, but the {self._what} had reached {self.revision}, so its nodes"
-                " were wiped or restored without a new cluster token. Restart the program"
+                " were wiped, or have started from old copies of their directories. Restart the program"
             )
         self._entries = {entry.key: entry for entry in sorted(entries, key=lambda entry: entry.created)}
         await self._on_change(revision)

@@ -111,6 +111,17 @@ async def test_the_number_is_not_closed_in_a_cluster_that_was_founded_again(node
         assert not node.received("close")
 
 
+async def test_the_number_is_not_closed_in_a_wiped_cluster_that_has_overtaken_the_old_one(node):
+    node.incarnations = {1: "old"}
+    kv, _ = await closed_in_doubt(node)
+    node.incarnations, node.store = {1: "new"}, FakeStore()
+    for _ in range(50):
+        node.store.apply(commands.open_session())
+    async with kv:
+        await kv.settle()
+        assert not node.received("close")
+
+
 async def test_the_number_is_not_closed_after_a_watch_has_noticed_a_new_cluster(node):
     kv, _ = await closed_in_doubt(node, writes_before=2)
     async with kv, kv.watch("k") as watch:

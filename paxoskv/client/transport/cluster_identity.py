@@ -1,0 +1,55 @@
+"""Tells a client's own cluster from any other, whose sessions, leases and revisions mean nothing to it (P34).
+
+The id of a cluster is a hash of its settings, so nodes that are wiped and founded again have the same one. But each new
+data directory has a random *incarnation*, and a cluster never gives a member's number to another directory. So a node
+that knows one of the incarnations that the client knows is of the same cluster, and a node that knows only other
+incarnations for the same numbers is not.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from paxoskv.errors import AnotherCluster, PaxoskvError, Unavailable
+
+
+class ClusterIdentity(NamedTuple):
+    """What one node says about its cluster, or what a client has heard from all nodes so far.
+
+    incarnations: by the numbers of the members. They are empty while a node has taken no part in its cluster, because
+    its peers may still refuse it. They are None if its release does not name them.
+    """
+
+    id: str
+    incarnations: Mapping[int, str] | None = None
+
+    def extended_by(self, node: ClusterIdentity) -> ClusterIdentity:
+        """Return this identity, with the members that a node of the same cluster has named."""
+        return ClusterIdentity(self.id, {**(self.incarnations or {}), **(node.incarnations or {})})
+
+    def contradicts(self, other: ClusterIdentity) -> bool:
+        """Whether these are certainly two clusters."""
+        ours, theirs = self.incarnations or {}, other.incarnations or {}
+        return self.id != other.id or bool(ours.keys() & theirs.keys() and not ours.items() & theirs.items())
+
+    def objection_to(self, node: ClusterIdentity, endpoint: object) -> PaxoskvError | None:
+        """Return why the node at an endpoint must not be used, or None if it is of this cluster."""
+        if self.contradicts(node):
+            its = "a new cluster with the old id" if node.id == self.id else f"cluster {node.id:.40}, not {self.id:.40}"
+            return AnotherCluster(
+                f"{endpoint} belongs to {its}: another cluster answers there, perhaps one that was restored or wiped."
+                " Create a new client, or list the nodes of only one cluster"
+            )
+        ours, theirs = self.incarnations, node.incarnations
+        # Members' numbers only grow, so higher ones mean that every member that the client knows has been replaced.
+        if not ours or theirs is None or ours.keys() & theirs.keys() or max(theirs, default=0) > max(ours):
+            return None
+        return Unavailable(
+            f"{endpoint}: it knows none of the members that this client has met. It may be new, and lack a leader. If"
+            " the nodes were wiped, create a new client"
+        )
+
+
+UNKNOWN = ClusterIdentity("")
+"""Stands for the cluster until a node has named it."""
