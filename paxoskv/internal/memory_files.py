@@ -15,6 +15,8 @@ from paxoskv.internal.systems import create_private
 if TYPE_CHECKING:
     from pathlib import Path
 
+_MFD_CLOEXEC = 1
+
 
 @contextmanager
 def file_with(content: bytes) -> Iterator[Path]:
@@ -26,8 +28,7 @@ def file_with(content: bytes) -> Iterator[Path]:
     from tempfile import TemporaryDirectory
 
     with ExitStack() as stack:
-        if sys.platform == "linux" and hasattr(os, "memfd_create"):
-            descriptor = os.memfd_create("paxoskv")
+        if sys.platform == "linux" and (descriptor := _create_in_memory()) >= 0:
             stack.callback(os.close, descriptor)
             path = Path(f"/proc/self/fd/{descriptor}")
         else:
@@ -35,6 +36,16 @@ def file_with(content: bytes) -> Iterator[Path]:
             os.close(create_private(path))  # On Windows, an older Python leaves the directory open to others.
         path.write_bytes(content)
         yield path
+
+
+def _create_in_memory() -> int:
+    """Return the descriptor of a new file in memory, or -1 if this Linux has no such files."""
+    if create := getattr(os, "memfd_create", None):
+        return int(create("paxoskv"))
+    import ctypes  # conda's Python is built for an old libc, and so lacks the call even where the system has it.
+
+    create = getattr(ctypes.CDLL(None), "memfd_create", None)
+    return int(create(b"paxoskv", _MFD_CLOEXEC)) if create else -1
 
 
 @contextmanager
