@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Self
 
 from paxoskv.client.arguments import to_patience_s
-from paxoskv.client.renewal.keepalive import KeptLease, LeaseOwner, LeaseStage
+from paxoskv.client.renewal.keepalive import REPLACED, KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.renewal.leases_in_use import GIVE_UP_S as GIVE_UP_S, Use
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.state import ClientState
@@ -202,5 +202,7 @@ def _why_lost(kept: KeptLease) -> str:
         return f"lease {kept.id} was lost: its key was deleted, or it was revoked"
     if kept.was_lost_by_closing:
         return f"lease {kept.id} was lost: its client was closed"
+    if kept.was_replaced:
+        return f"lease {kept.id} was lost: {REPLACED}"
     lost = f"lease {kept.id} was lost: its {kept.ttl_s:g} s ran out without a renewal"
     return f"{lost} ({kept.problem})" if kept.problem else f"{lost}, or it was revoked"

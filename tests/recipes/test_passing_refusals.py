@@ -288,7 +288,7 @@ async def test_a_refusal_that_turns_into_an_outage_passes_too(kv, refusing):
         assert "k" in copy
 
 
-async def test_a_cluster_that_is_founded_again_during_a_refusal_ends_a_cache_but_not_settings(node, kv, refusing):
+async def test_a_cluster_that_goes_back_during_a_refusal_ends_a_cache_but_not_settings(node, kv, refusing):
     await kv.put("a/rate", "2")
     async with Cache(kv, "a/") as copy, Settings(kv, "a/", Config) as config:
         with refusing("password"):

@@ -89,6 +89,10 @@ class LeaseStage(Enum):
     RELEASED = auto()  # RELEASE has ended it, and it does not count as lost.
 
 
+REPLACED = "another cluster has replaced its own, perhaps a restored or wiped one"
+"""Why a lease was lost that `was_replaced`."""
+
+
 class KeptLease:
     """A lease that is kept alive.
 
@@ -96,16 +100,17 @@ class KeptLease:
     renewal was sent (P24, P26). renew_s: when the next renewal is due.
     awaited_s: what `expires_s` will be if the unanswered renewals succeed.
     lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
-    on_end: called when it is no longer kept. founding: the keeper's count of foundings when it was granted.
+    on_end: called when it is no longer kept. founding: stands for the cluster that has granted it.
     limit: its `max_hold_s`, if any, unless something else has ended it first.
     describe_loss: returns the warning about its loss. None while no holder relies on it.
     was_refused: its key has joined a waiting line for a caller that will not wait, and was blocked there.
     was_resigned: its holder was told of a loss because the program has asked for that.
+    was_replaced: it was lost because another cluster has taken the place of its own.
     """
 
     limit: HoldLimit | None = None
     describe_loss: Callable[[KeptLease], str] | None = None
-    is_loss_logged = was_refused = was_resigned = False
+    is_loss_logged = was_refused = was_resigned = was_replaced = False
 
     def __init__(
         self, id: int, ttl_s: float, sent_s: float, clock: Callable[[], float], lease_owner: LeaseOwner
@@ -115,7 +120,7 @@ class KeptLease:
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
         self.stage = LeaseStage.GRANTED
-        self.founding = 0
+        self.founding: object = None
         self.was_lost_by_closing = False
         self.expires_s = self.awaited_s = self.renew_s = -math.inf
         self.on_end: Callable[[], None] = _nothing
@@ -184,7 +189,7 @@ class LeaseKeepalive:
         self._renewals: dict[asyncio.Task[None], list[KeptLease]] = {}
         self._wake = asyncio.Event()
         self._wakes_s = math.inf
-        self._founding = 0
+        self._founding = object()  # A client that is opened again has a new keeper, and may find another cluster.
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self.is_closed = False
@@ -281,9 +286,14 @@ class LeaseKeepalive:
             kept.was_lost_by_closing = not kept.is_lost
         self._lose_all()
 
-    def on_founded_again(self) -> None:
-        """Mark all leases as lost, and never revoke them, because their numbers may now be other clients'."""
-        self._founding += 1
+    def on_replaced(self) -> None:
+        """Mark all leases as lost, because a new cluster grants their locks again.
+
+        They are never revoked, because their numbers may now be other clients'.
+        """
+        self._founding = object()
+        for kept in self._kept:
+            kept.was_replaced = True
         self._lose_all()
 
     def _lose_all(self) -> None:
@@ -375,7 +385,7 @@ class LeaseKeepalive:
         return True
 
     async def _revoke(self, lease: int, kept: KeptLease | None) -> bool:
-        undo = kept.lease_owner.undo if kept is not None and kept.founding == self._founding else None
+        undo = kept.lease_owner.undo if kept is not None and kept.founding is self._founding else None
         if undo or (kept is not None and kept.stage is LeaseStage.ASKED):
             await self._outwait_abandoned()
         if undo:
@@ -395,7 +405,7 @@ class LeaseKeepalive:
         return True
 
     async def _write_revoke(self, lease: int, kept: KeptLease | None, deadline_s: float) -> None:
-        if kept is not None and kept.founding != self._founding:
+        if kept is not None and kept.founding is not self._founding:
             raise LeaseNotFound(f"lease {lease} has ended with the cluster that granted it")
         _, reply = await self._writer.write(
             deadline_s, reply_validation.reply_to(commands.REVOKE), commands.revoke, (lease,)

@@ -17,20 +17,24 @@ from paxoskv.errors import AnotherCluster, PaxoskvError, Unavailable
 class ClusterIdentity(NamedTuple):
     """What one node says about its cluster, or what a client has heard from all nodes so far.
 
-    incarnations: by the numbers of the members. They are empty while a node has taken no part in its cluster, because
-    its peers may still refuse it. They are None if its release does not name them.
+    incarnations: by the numbers of the members, with "" for one that was never met. A node names no members until it
+    has taken part in its cluster, because its peers may still refuse it. None: its release does not name them.
     """
 
     id: str
     incarnations: Mapping[int, str] | None = None
 
+    @property
+    def _met(self) -> dict[int, str]:
+        return {node: incarnation for node, incarnation in (self.incarnations or {}).items() if incarnation}
+
     def extended_by(self, node: ClusterIdentity) -> ClusterIdentity:
         """Return this identity, with the members that a node of the same cluster has named."""
-        return ClusterIdentity(self.id, {**(self.incarnations or {}), **(node.incarnations or {})})
+        return ClusterIdentity(self.id, {**(node.incarnations or {}), **(self.incarnations or {}), **node._met})
 
     def contradicts(self, other: ClusterIdentity) -> bool:
         """Whether these are certainly two clusters."""
-        ours, theirs = self.incarnations or {}, other.incarnations or {}
+        ours, theirs = self._met, other._met
         return self.id != other.id or bool(ours.keys() & theirs.keys() and not ours.items() & theirs.items())
 
     def objection_to(self, node: ClusterIdentity, endpoint: object) -> PaxoskvError | None:

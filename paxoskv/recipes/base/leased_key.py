@@ -21,7 +21,7 @@ from paxoskv.client.calls.keys import txn_parser
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.lease_arguments import to_ttl_ms
 from paxoskv.client.renewal.hold_limit import HoldLimit
-from paxoskv.client.renewal.keepalive import KeptLease, LeaseOwner, LeaseStage
+from paxoskv.client.renewal.keepalive import REPLACED, KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.results import TxnResult
 from paxoskv.client.steps import scoped
 from paxoskv.client.store import Store
@@ -358,7 +358,7 @@ def _why_lost(kept: KeptLease) -> str:
         return "its leader has resigned"
     if kept.was_lost_by_closing:
         return "its client was closed"
-    return f"its {kept.ttl_s:g} s lease expired or was revoked"
+    return REPLACED if kept.was_replaced else f"its {kept.ttl_s:g} s lease expired or was revoked"
 
 
 def _explain_loss(kept: KeptLease) -> str:

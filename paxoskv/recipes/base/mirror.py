@@ -41,7 +41,8 @@ class Mirror:
     """
 
     _follows_new_cluster = False
-    """For subclasses: whether to go on after the cluster was founded again. `revision` then does go backward."""
+    """For subclasses: whether to keep trying after AnotherCluster. If the nodes have only started from old copies
+    of their directories, it then follows them, and `revision` goes backward."""
 
     def __init__(self, kv: Store, prefix: bytes, what: str) -> None:
         self._kv = kv

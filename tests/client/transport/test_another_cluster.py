@@ -76,7 +76,7 @@ async def test_a_lease_tells_why_it_was_lost() -> None:
         await restore([node])
         async with asyncio.timeout(20):
             await lease.lost.wait()
-        with pytest.raises(errors.LeaseLost, match="belongs to cluster c2"):
+        with pytest.raises(errors.LeaseLost, match="another cluster has replaced its own"):
             lease.check()
 
 

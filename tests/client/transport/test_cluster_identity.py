@@ -1,16 +1,20 @@
 """A client refuses nodes that were wiped and have kept their token, and follows its own cluster through any change."""
 
+import asyncio
 import shutil
 
 import pytest
 
-from paxoskv import aio
+from paxoskv import Lock, aio
 from paxoskv.client.transport.cluster_identity import ClusterIdentity
-from paxoskv.errors import AnotherCluster, Unavailable
+from paxoskv.errors import AnotherCluster, LeaseLost, Unavailable
+from paxoskv.launcher.nodes import try_status
 from paxoskv.net import protocol
+from paxoskv.node.config import NodeConfig
 from tests.client.fake import FakeStore
 from tests.cluster.wire import wire
 from tests.nodes import PATIENCE_S, Running, config_in, running
+from tests.support import LOOPBACK, eventually
 
 pytestmark = pytest.mark.core
 
@@ -23,7 +27,8 @@ FOUNDERS = {1: "a", 2: "b", 3: "c"}
         pytest.param(FOUNDERS, FOUNDERS, None, id="the same members"),
         pytest.param(FOUNDERS, {3: "c", 4: "d", 5: "e"}, None, id="some were replaced"),
         pytest.param(FOUNDERS, {4: "d", 5: "e", 6: "f"}, None, id="all were replaced"),
-        pytest.param({1: "a", 3: "c"}, {2: "b", 4: "d", 5: "e"}, None, id="one was never met"),
+        pytest.param({1: "a", 2: "", 3: "c"}, {2: "b"}, None, id="only one remains, which was never met"),
+        pytest.param({1: "a", 2: "", 3: "c"}, {1: "x", 2: "", 3: "z"}, AnotherCluster, id="wiped, and one never ran"),
         pytest.param(FOUNDERS | {4: "d"}, FOUNDERS | {4: "x"}, None, id="two directories have claimed a number"),
         pytest.param(FOUNDERS, None, None, id="a node of the last release"),
         pytest.param(None, FOUNDERS, None, id="the first upgraded node"),
@@ -37,6 +42,22 @@ FOUNDERS = {1: "a", 2: "b", 3: "c"}
 def test_a_node_is_judged_by_the_members_that_it_knows(ours, theirs, error):
     objection = ClusterIdentity("c1", ours).objection_to(ClusterIdentity("c1", theirs), "host:1")
     assert type(objection) is (error or type(None))
+
+
+def test_a_node_that_has_not_met_a_member_makes_no_client_forget_it():
+    known = ClusterIdentity("c1", {1: "a", 2: ""}).extended_by(ClusterIdentity("c1", {1: "", 2: "b", 3: ""}))
+    assert known.incarnations == {1: "a", 2: "b", 3: ""}
+
+
+def wipe(node):
+    node.incarnations, node.store = {1: "new"}, FakeStore()
+    node.cut()
+
+
+async def welcome_of(config):
+    async with wire(int(config.listen_client.rpartition(":")[2])) as connection:
+        connection.send(protocol.MAGIC, protocol.PROTOCOL, protocol.CLIENT_FEATURES)
+        return await connection.receive()
 
 
 @pytest.mark.real_time
@@ -58,7 +79,8 @@ async def test_a_surviving_client_ends_no_lease_of_a_wiped_node(tmp_path, ports)
             await new.put("held", "v", lease=lease)
             with pytest.raises(AnotherCluster, match="a new cluster with the old id"):
                 await old.put("k", "v")
-            await old_lease.__aexit__(None, None, None)
+            with pytest.raises(LeaseLost, match="another cluster has replaced its own"):
+                await old_lease.__aexit__(None, None, None)
             assert (await new.get("held")).value == b"v"
 
 
@@ -66,9 +88,77 @@ async def test_a_surviving_client_ends_no_lease_of_a_wiped_node(tmp_path, ports)
 async def test_a_node_that_has_taken_no_part_names_no_incarnation(tmp_path, ports):
     """It may be a member that was bootstrapped again by mistake, which would turn a client against the others."""
     config = config_in(tmp_path, ports, members=3)
-    async with Running(config), wire(int(config.listen_client.rpartition(":")[2])) as connection:
-        connection.send(protocol.MAGIC, protocol.PROTOCOL, protocol.CLIENT_FEATURES)
-        assert (await connection.receive())[-2:] == (protocol.CLIENT_FEATURES, ())
+    async with Running(config):
+        assert (await welcome_of(config))[-2:] == (protocol.CLIENT_FEATURES, ())
+
+
+@pytest.mark.real_time
+async def test_a_node_that_has_taken_part_names_all_members_even_without_a_leader(tmp_path, ports):
+    first = config_in(tmp_path, ports, members=3)
+    second = NodeConfig(
+        node=2,
+        directory=tmp_path / "second",
+        cluster=first.cluster,
+        listen_client=f"{LOOPBACK}:{ports.take(1)[0]}",
+        bootstrap=True,
+    )
+    async with Running(first), Running(second), aio.connect(first.listen_client, timeout_s=PATIENCE_S) as kv:
+        await kv.put("k", "v")
+        await eventually(lambda: has_key(first), PATIENCE_S)
+    async with Running(first):
+        *_, leader, _, _, _, members = await welcome_of(first)
+    assert (leader, [(node, len(incarnation)) for node, incarnation in members]) == (0, [(1, 32), (2, 32), (3, 0)])
+
+
+async def has_key(config):
+    return (await try_status(config.listen_client, PATIENCE_S))["keys"] == 1
+
+
+async def test_a_holder_learns_of_a_wipe_before_its_lease_would_expire(node):
+    """The new cluster grants the same lock to others at once."""
+    node.incarnations = {1: "old"}
+    async with aio.connect(node.endpoint) as kv:
+        lock = Lock(kv, "job", ttl_s=3600)
+        await lock.acquire()
+        await asyncio.sleep(5)
+        wipe(node)
+        async with asyncio.timeout(60):
+            await lock.lost.wait()
+        with pytest.raises(LeaseLost, match="another cluster has replaced its own"):
+            lock.check()
+
+
+async def test_a_client_that_is_opened_again_revokes_no_lease_of_its_earlier_cluster(node):
+    node.incarnations = {1: "old"}
+    async with aio.connect(node.endpoint) as kv:
+        old_lease = await kv.lease(3600).__aenter__()
+        wipe(node)
+        await kv.close()
+        await kv.open()
+        async with kv.lease(3600) as lease:
+            assert lease.id == old_lease.id
+            await kv.put("held", "v", lease=lease)
+            assert not await old_lease.end()
+            assert (await kv.get("held")).value == b"v"
+
+
+async def test_a_lock_that_outlasts_its_client_is_not_released_in_a_wiped_cluster(node):
+    node.incarnations = {1: "old"}
+    kv = await aio.connect(node.endpoint).open()
+    with pytest.raises(LeaseLost):  # noqa: PT012
+        async with Lock(kv, "job"):
+            await kv.close()
+            wipe(node)
+            node.payloads.clear()
+    assert not node.payloads
+
+
+async def test_no_backup_is_taken_from_a_wiped_cluster(node, tmp_path):
+    node.incarnations = {1: "old"}
+    async with aio.connect(node.endpoint) as kv:
+        wipe(node)
+        with pytest.raises(AnotherCluster):
+            await kv.backup(tmp_path / "backup.db")
 
 
 async def test_a_client_that_came_before_the_first_leader_learns_the_members_later(node):
@@ -76,8 +166,7 @@ async def test_a_client_that_came_before_the_first_leader_learns_the_members_lat
     async with aio.connect(node.endpoint) as kv:
         node.tell(protocol.LEADER, node.number, node.endpoint, [], [(1, "old")])
         await kv.put("k", "v")
-        node.incarnations, node.store = {1: "new"}, FakeStore()
-        node.cut()
+        wipe(node)
         with pytest.raises(AnotherCluster):
             await kv.get("k")
 
