@@ -275,7 +275,7 @@ def width_command(has_rival: bool, rounds: int | None, etcd: str, output: str, *
 @etcd_option
 @dir_option
 def page_command(stored: bool, resumes: bool, names: tuple[str, ...], keys: int, **options: Any) -> None:
-    """Measure for about two hours, and write all figures of docs/speed.md, its chart, and the README's claim.
+    """Measure for about 90 minutes, and write all figures of docs/speed.md, its chart, and the README's claim.
 
     The run stops if other programs use the machine. An interrupted run changes none of those files, and leaves its
     finished steps in build/measure.json. The figures of --beside are stored, but the page does not show them.
