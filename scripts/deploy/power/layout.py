@@ -10,6 +10,8 @@ OLD, NEW = 3, 4
 SUCCESSORS = (1, 2, NEW)
 FIRST, RESTORED = "first", "restored"
 """The tokens of the cluster that is bootstrapped, and of the one that is restored from its last backup."""
+ALONE = "alone"
+"""The token with which each founder is a cluster of its own."""
 RESTORED_REVISION = 1 << 52
 """Where the restored cluster starts. It is not the time, because a replay must repeat the recorded restore exactly."""
 SLOW_TIMERS = {"heartbeat_s": 0.5, "election_timeout_s": 8.0, "election_jitter_s": 4.0}
@@ -36,6 +38,11 @@ def directory(token: str, node: int) -> str:
     return f"{token}{node}"
 
 
+def own_prefix(node: int) -> bytes:
+    """Return the prefix of the keys that a node gets while it is a cluster of its own."""
+    return f"{directory(ALONE, node)}/".encode()
+
+
 def node_command(token: str, node: int, timers: Mapping[str, float]) -> str:
     """Return the command that runs a node. Its ballast is small, because each replay copies it."""
     identity = f"--join {_peer(1)} --listen-peer {_peer(NEW)}" if node == NEW else _founder(token, node)
@@ -57,7 +64,8 @@ def restore_command(backup: str, node: int) -> str:
 
 
 def _founder(token: str, node: int) -> str:
-    return f"--node {node} --cluster {','.join(f'{one}={_peer(one)}' for one in FOUNDERS)} --cluster-token {token}"
+    members = ",".join(f"{one}={_peer(one)}" for one in ([node] if token == ALONE else FOUNDERS))
+    return f"--node {node} --cluster {members} --cluster-token {token}"
 
 
 def _peer(node: int) -> str:

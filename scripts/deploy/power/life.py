@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -15,7 +15,7 @@ import paxoskv
 from scripts.cluster import wait_for
 from scripts.deploy.guest import agent
 from scripts.deploy.power import layout, workload
-from scripts.deploy.power.layout import FIRST, FOUNDERS, NEW, OLD, RESTORED, SUCCESSORS
+from scripts.deploy.power.layout import ALONE, FIRST, FOUNDERS, NEW, OLD, RESTORED, SUCCESSORS
 from scripts.deploy.power.machines import Machine, on_each
 from scripts.deploy.power.remote import PATIENCE_S
 from scripts.deploy.power.timeline import Completed, Event, Flush, Step, Write
@@ -37,6 +37,7 @@ def record(machines: Sequence[Machine]) -> Recording:
     on_each(machines, life.prepare)
     life.first_cluster()
     life.restored_cluster()
+    life.clusters_of_one()
     for machine in machines:
         machine.drive.stop_watching()
     life.everywhere(f"umount {VOLUME}")
@@ -69,7 +70,7 @@ class _Life:
         with self._step(Step.WRITES):
             self._write(120)
         with self._step(Step.CHECKPOINTS):
-            self._write_checkpoints()
+            self._write_checkpoints(self._write)
         with self._step(Step.RESTART):
             self._stop(*FOUNDERS)
             self._start(FIRST, FOUNDERS)
@@ -102,6 +103,19 @@ class _Life:
             self._write(5)
         self._stop(*FOUNDERS)
 
+    def clusters_of_one(self) -> None:
+        """Run a node without peers on each machine. Nobody could give it back a commit that it has lost (P86)."""
+        self.everywhere(f"rm -r {VOLUME}/*; sync")
+        self._start(ALONE, FOUNDERS, "--bootstrap")
+        self._write_to_each(1)
+        with self._step(Step.ALONE):
+            self._write_to_each(40)
+            self._write_checkpoints(self._write_to_each)
+            self._stop(*FOUNDERS)
+            self._start(ALONE, FOUNDERS)
+            self._write_to_each(10)
+        self._stop(*FOUNDERS)
+
     @contextmanager
     def _step(self, step: Step) -> Iterator[None]:
         click.echo(f"recording: {step.value}")
@@ -110,19 +124,25 @@ class _Life:
         self.events.append(None)
 
     def _write(self, count: int) -> None:
-        """Write some keys, two at a time, and wait until each running node has them."""
-        with paxoskv.sync.connect(layout.endpoints(*self._pids), timeout_s=PATIENCE_S) as kv:
+        self._write_to(list(self._pids), workload.PREFIX, count)
+
+    def _write_to_each(self, count: int) -> None:
+        on_each(self._machines, lambda one: self._write_to([one.number], layout.own_prefix(one.number), count))
+
+    def _write_to(self, cluster: Sequence[int], prefix: bytes, count: int) -> None:
+        """Write some keys, two at a time, and wait until each node of the cluster has them."""
+        with paxoskv.sync.connect(layout.endpoints(*cluster), timeout_s=PATIENCE_S) as kv:
 
             def write(_: int) -> int:
-                self.events.append(written := workload.write(kv))
+                self.events.append(written := workload.write(kv, prefix))
                 return written.revision
 
             with ThreadPoolExecutor(2) as pool:
                 revision = max(pool.map(write, range(count)))
-        for node in self._pids:
+        for node in cluster:
             workload.wait_for_revision(layout.endpoints(node), revision, PATIENCE_S)
 
-    def _write_checkpoints(self) -> None:
+    def _write_checkpoints(self, write: Callable[[int], None]) -> None:
         """Have each node write three. The second lets it trim its journal, and the third replaces the first."""
 
         def has_saved(node: int, slot: int) -> bool:
@@ -130,10 +150,11 @@ class _Life:
 
         self.everywhere(f"touch {agent.WANTS_CHECKPOINTS}")
         for _ in range(3):
-            slot = workload.wait_for_revision(layout.endpoints(1), 0, PATIENCE_S)["applied_slot"]
-            self._write(1)
-            for node in FOUNDERS:
-                wait_for(f"a checkpoint of node {node}", partial(has_saved, node, slot), PATIENCE_S, pause_s=1)
+            before = {node: workload.wait_for_revision(layout.endpoints(node), 0, PATIENCE_S) for node in FOUNDERS}
+            write(1)
+            for node, status in before.items():
+                is_saved = partial(has_saved, node, status["applied_slot"])
+                wait_for(f"a checkpoint of node {node}", is_saved, PATIENCE_S, pause_s=1)
         self.everywhere(f"rm {agent.WANTS_CHECKPOINTS}")
 
     def _machine(self, node: int) -> Machine:

@@ -17,7 +17,7 @@ import paxoskv
 from scripts.cluster import PATIENCE_S, wait_for
 from scripts.deploy.guest import agent
 from scripts.deploy.power import layout, workload
-from scripts.deploy.power.layout import FIRST, FOUNDERS, NEW, OLD, RESTORED, SUCCESSORS
+from scripts.deploy.power.layout import ALONE, FIRST, FOUNDERS, NEW, OLD, RESTORED, SUCCESSORS
 from scripts.deploy.power.life import Recording
 from scripts.deploy.power.machines import ip
 from scripts.deploy.power.recovery import Remains
@@ -68,20 +68,17 @@ class _Replay:
     ) -> None:
         self._call, self._folder, self._step, self._disks = call, folder, step, disks
         self._promised, self._backups = promised, backups
-        self._token = RESTORED if step in (Step.RESTORE, Step.CONTROL) else FIRST
+        self._token = {Step.RESTORE: RESTORED, Step.CONTROL: RESTORED, Step.ALONE: ALONE}.get(step, FIRST)
         self._pids: dict[int, int] = {}
         self._was_repeated, self._refusals, self._lost = False, 0, 0
 
     def run(self) -> Verdict:
         problem = ""
         try:
-            if self._step is Step.BACKUP:
-                self._check_backups()
-            if self._step is Step.REPLACE and not self._is_completed(NEW):
-                self._resume_replacement()
+            if self._step is Step.ALONE:
+                self._check_clusters_of_one()
             else:
-                self._start_members(SUCCESSORS if self._is_completed(NEW) else FOUNDERS)
-            self._check_each_node()
+                self._check_cluster()
         except (click.ClickException, paxoskv.PaxoskvError) as error:
             problem = str(error)
         finally:
@@ -89,6 +86,23 @@ class _Replay:
                 self._call(agent.finish, pid, signal.SIGKILL)
         state = hash(tuple(disk.files for disk in self._disks))
         return Verdict(self._step, state, self._was_repeated, self._refusals, self._lost, problem)
+
+    def _check_cluster(self) -> None:
+        if self._step is Step.BACKUP:
+            self._check_backups()
+        if self._step is Step.REPLACE and not self._is_completed(NEW):
+            self._resume_replacement()
+        else:
+            self._start_members(SUCCESSORS if self._is_completed(NEW) else FOUNDERS)
+        self._check_each_node()
+
+    def _check_clusters_of_one(self) -> None:
+        """Require that each node that starts has all its writes, and takes a new one."""
+        self._start(*FOUNDERS)
+        for node in self._pids:
+            self._check_writes_of([node], layout.own_prefix(node))
+            with paxoskv.sync.connect(layout.endpoints(node), timeout_s=PATIENCE_S) as kv:
+                workload.write(kv)
 
     def _check_backups(self) -> None:
         for name, content in self._backups.items():
@@ -168,10 +182,15 @@ class _Replay:
             raise click.ClickException(f"`paxoskv {words}` has failed: {self._last_line('command.log')}")
 
     def _check_writes(self) -> None:
-        with paxoskv.sync.connect(layout.endpoints(*self._pids), timeout_s=PATIENCE_S) as kv:
-            self._lost = workload.count_lost(self._promised.writes, kv.scan(workload.PREFIX))
+        self._check_writes_of(list(self._pids), workload.PREFIX)
+
+    def _check_writes_of(self, cluster: Sequence[int], prefix: bytes) -> None:
+        writes = [write for write in self._promised.writes if write.key.startswith(prefix)]
+        assert writes or self._step is Step.BOOTSTRAP, f"no write under {prefix!r} was recorded"
+        with paxoskv.sync.connect(layout.endpoints(*cluster), timeout_s=PATIENCE_S) as kv:
+            self._lost = workload.count_lost(writes, kv.scan(prefix))
         if self._lost:
-            raise click.ClickException(f"{self._lost} of {len(self._promised.writes)} acknowledged writes are lost")
+            raise click.ClickException(f"{self._lost} of {len(writes)} acknowledged writes are lost")
 
     def _check_each_node(self) -> None:
         """Require that each running node applies a new write, and that they then have the same state."""

@@ -25,6 +25,7 @@ class Step(Enum):
     REPLACE = "member replace"
     BACKUP = "backup"
     RESTORE = "restore"
+    ALONE = "clusters of one node"
     CONTROL = "control without syncs"
 
 

@@ -25,9 +25,9 @@ def value_of(key: bytes) -> bytes:
     return dice.randbytes(dice.choice(VALUE_BYTES))
 
 
-def write(kv: paxoskv.sync.Client) -> Acknowledged:
+def write(kv: paxoskv.sync.Client, prefix: bytes = PREFIX) -> Acknowledged:
     """Write a new key. Raises: PaxoskvError."""
-    key = PREFIX + uuid.uuid4().hex.encode()
+    key = prefix + uuid.uuid4().hex.encode()
     return Acknowledged(key, kv.put(key, value_of(key)).revision)
 
 
