@@ -42,10 +42,12 @@ def _create_in_memory() -> int:
     """Return the descriptor of a new file in memory, or -1 if this Linux has no such files."""
     if create := getattr(os, "memfd_create", None):
         return int(create("paxoskv"))
-    import ctypes  # conda's Python is built for an old libc, and so lacks the call even where the system has it.
+    try:  # conda's Python is built for an old libc, and so lacks the call even where the system has it.
+        import ctypes
 
-    create = getattr(ctypes.CDLL(None), "memfd_create", None)
-    return int(create(b"paxoskv", _MFD_CLOEXEC)) if create else -1
+        return int(ctypes.CDLL(None).memfd_create(b"paxoskv", _MFD_CLOEXEC))
+    except (ImportError, OSError, AttributeError):
+        return -1
 
 
 @contextmanager

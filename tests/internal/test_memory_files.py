@@ -1,6 +1,7 @@
 """A key that is made from a secret reaches no disk on Linux."""
 
 import os
+import sys
 import tempfile
 
 import pytest
@@ -18,3 +19,11 @@ def test_a_file_needs_no_temporary_directory(tmp_path, monkeypatch, is_condas_py
     with file_with(b"key") as path:
         assert path.read_bytes() == b"key"
         assert not os.get_inheritable(int(path.name))
+
+
+def test_a_python_without_any_way_to_the_call_uses_a_private_file(monkeypatch):
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    monkeypatch.setitem(sys.modules, "ctypes", None)
+    with file_with(b"key") as path:
+        assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"key", 0o600)
+    assert not path.exists()

@@ -4,5 +4,5 @@ Where to start reading: `keepalive` (renews them), `notifications` (notices thei
 that are held too long), and `background_warnings` (logs for all of them).
 
 `handover` lets a closing client wait for the terms of `Election.lead`, and `leases_in_use` keeps it from freeing what
-running work still uses.
+running work still uses. `grantor` keeps it from revoking a lease in another cluster.
 """

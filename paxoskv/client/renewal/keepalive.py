@@ -12,6 +12,7 @@ from enum import Enum, auto
 from functools import partial
 
 from paxoskv.client.renewal.background_warnings import BackgroundWarnings
+from paxoskv.client.renewal.grantor import Grantor
 from paxoskv.client.renewal.hold_limit import HoldLimit
 from paxoskv.client.renewal.leases_in_use import LeasesInUse
 from paxoskv.client.transport import reply_validation
@@ -100,7 +101,7 @@ class KeptLease:
     renewal was sent (P24, P26). renew_s: when the next renewal is due.
     awaited_s: what `expires_s` will be if the unanswered renewals succeed.
     lost: set permanently when the lease has ended, or may have. problem: why the last renewal failed, or "".
-    on_end: called when it is no longer kept. founding: stands for the cluster that has granted it.
+    on_end: called when it is no longer kept. grantor: its cluster, which `LeaseKeepalive.keep` sets.
     limit: its `max_hold_s`, if any, unless something else has ended it first.
     describe_loss: returns the warning about its loss. None while no holder relies on it.
     was_refused: its key has joined a waiting line for a caller that will not wait, and was blocked there.
@@ -108,6 +109,7 @@ class KeptLease:
     was_replaced: it was lost because another cluster has taken the place of its own.
     """
 
+    grantor: Grantor
     limit: HoldLimit | None = None
     describe_loss: Callable[[KeptLease], str] | None = None
     is_loss_logged = was_refused = was_resigned = was_replaced = False
@@ -120,7 +122,6 @@ class KeptLease:
         self.lease_owner = lease_owner
         self.lost = asyncio.Event()
         self.stage = LeaseStage.GRANTED
-        self.founding: object = None
         self.was_lost_by_closing = False
         self.expires_s = self.awaited_s = self.renew_s = -math.inf
         self.on_end: Callable[[], None] = _nothing
@@ -189,7 +190,7 @@ class LeaseKeepalive:
         self._renewals: dict[asyncio.Task[None], list[KeptLease]] = {}
         self._wake = asyncio.Event()
         self._wakes_s = math.inf
-        self._founding = object()  # A client that is opened again has a new keeper, and may find another cluster.
+        self._grantor = Grantor(writer)
         self._timer: asyncio.TimerHandle | None = None
         self._task: asyncio.Task[None] | None = None
         self.is_closed = False
@@ -205,7 +206,7 @@ class LeaseKeepalive:
     def keep(self, id: int, ttl_s: float, sent_s: float, lease_owner: LeaseOwner) -> KeptLease:
         """Keep a lease alive that was granted by a request sent at `sent_s`."""
         kept = KeptLease(id, ttl_s, sent_s, self.clock, lease_owner)
-        kept.founding = self._founding
+        kept.grantor = self._grantor
         self._kept[kept] = None
         self._client = self.client()
         self.schedule(kept)
@@ -286,12 +287,14 @@ class LeaseKeepalive:
             kept.was_lost_by_closing = not kept.is_lost
         self._lose_all()
 
-    def on_replaced(self) -> None:
-        """Mark all leases as lost, because a new cluster grants their locks again.
+    def on_founded_again(self) -> None:
+        """Mark all leases as lost, and never revoke them, because their numbers may now be other clients'."""
+        self._grantor.has_gone_back = True
+        self._grantor = Grantor(self._writer)
+        self.on_replaced()
 
-        They are never revoked, because their numbers may now be other clients'.
-        """
-        self._founding = object()
+    def on_replaced(self) -> None:
+        """Mark all leases as lost, because a new cluster grants their locks again."""
         for kept in self._kept:
             kept.was_replaced = True
         self._lose_all()
@@ -385,7 +388,7 @@ class LeaseKeepalive:
         return True
 
     async def _revoke(self, lease: int, kept: KeptLease | None) -> bool:
-        undo = kept.lease_owner.undo if kept is not None and kept.founding is self._founding else None
+        undo = kept.lease_owner.undo if kept is not None and kept.grantor is self._grantor else None
         if undo or (kept is not None and kept.stage is LeaseStage.ASKED):
             await self._outwait_abandoned()
         if undo:
@@ -405,7 +408,8 @@ class LeaseKeepalive:
         return True
 
     async def _write_revoke(self, lease: int, kept: KeptLease | None, deadline_s: float) -> None:
-        if kept is not None and kept.founding is not self._founding:
+        grantor = self._grantor if kept is None else kept.grantor
+        if grantor is not self._grantor and not await grantor.is_reached_by(self._writer, deadline_s):
             raise LeaseNotFound(f"lease {lease} has ended with the cluster that granted it")
         _, reply = await self._writer.write(
             deadline_s, reply_validation.reply_to(commands.REVOKE), commands.revoke, (lease,)

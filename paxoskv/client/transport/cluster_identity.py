@@ -46,8 +46,11 @@ class ClusterIdentity(NamedTuple):
                 " Create a new client, or list the nodes of only one cluster"
             )
         ours, theirs = self.incarnations, node.incarnations
-        # Members' numbers only grow, so higher ones mean that every member that the client knows has been replaced.
-        if not ours or theirs is None or ours.keys() & theirs.keys() or max(theirs, default=0) > max(ours):
+        if not ours or theirs is None or self._met.items() & node._met.items():
+            return None
+        # Every member that the client has met may have left. Those that remain were members then, or have joined since
+        # with higher numbers.
+        if theirs.keys().isdisjoint(self._met) and any(member in ours or member > max(ours) for member in theirs):
             return None
         return Unavailable(
             f"{endpoint}: it knows none of the members that this client has met. It may be new, and lack a leader. If"

@@ -36,6 +36,8 @@ FOUNDERS = {1: "a", 2: "b", 3: "c"}
         pytest.param(FOUNDERS, {1: "x", 2: "y"}, AnotherCluster, id="wiped"),
         pytest.param(FOUNDERS, {3: "x", 4: "y", 5: "z"}, AnotherCluster, id="wiped, and some were replaced"),
         pytest.param({4: "d", 5: "e", 6: "f"}, FOUNDERS, Unavailable, id="wiped, or removed long ago"),
+        pytest.param({3: "c"}, {1: "x", 2: "y", 3: ""}, Unavailable, id="wiped after a shrink to the last"),
+        pytest.param({1: "a"}, {1: "", 2: "y", 3: "z"}, Unavailable, id="wiped after a shrink to the first"),
         pytest.param(FOUNDERS, {}, Unavailable, id="a new directory"),
     ],
 )
@@ -140,6 +142,36 @@ async def test_a_client_that_is_opened_again_revokes_no_lease_of_its_earlier_clu
             await kv.put("held", "v", lease=lease)
             assert not await old_lease.end()
             assert (await kv.get("held")).value == b"v"
+
+
+async def test_a_client_that_is_opened_again_revokes_a_lease_that_closing_has_left(node):
+    node.incarnations = {1: "old"}
+    async with aio.connect(node.endpoint, wait=False) as kv:
+        lease = await kv.lease(3600).__aenter__()
+        await kv.put("held", "v", lease=lease)
+        await node.stop()
+        await kv.close()
+        await node.start()
+        await kv.open()
+        await lease.end()
+        await eventually(lambda: is_gone(kv, "held"))
+
+
+async def test_a_lease_is_still_revoked_after_another_cluster_has_answered_for_a_while(node):
+    async with aio.connect(node.endpoint) as kv:
+        lease = await kv.lease(3600).__aenter__()
+        await kv.put("held", "v", lease=lease)
+        node.cluster = "c2"
+        node.cut()
+        with pytest.raises(AnotherCluster):
+            await kv.get("held")
+        node.cluster = "c1"
+        await lease.end()
+        await eventually(lambda: is_gone(kv, "held"))
+
+
+async def is_gone(kv, key):
+    return not await kv.get(key)
 
 
 async def test_a_lock_that_outlasts_its_client_is_not_released_in_a_wiped_cluster(node):
