@@ -186,6 +186,24 @@ def test_an_invalid_password_is_refused_and_not_shown(
         paxoskv.connect(endpoints, user="root", password="correct-\udcff")
 
 
+@pytest.mark.parametrize(
+    "line",
+    [
+        "user add NAME --no-password",
+        "user delete NAME",
+        "user grant NAME admin",
+        "user revoke ana NAME",
+        "user password NAME --drop-old",
+        "role allow NAME key",
+        "role allow-backup NAME",
+        "role delete NAME",
+    ],
+)
+def test_a_name_that_is_not_utf8_is_refused(call: Call, endpoints: str, line: str) -> None:
+    outcome = call(*line.replace("NAME", "\udcff").split(), "--endpoints", endpoints)
+    assert (outcome.code, "must be valid UTF-8" in outcome.err) == (2, True), outcome.err
+
+
 def test_a_refused_administrator_gets_the_reason(call: Call, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """`no role of the user allows that` is not true of a user whose role allows everything."""
     monkeypatch.setenv("PAXOSKV_NEW_PASSWORD", "correct-horse")
