@@ -17,7 +17,7 @@ from typing import NamedTuple
 from scripts.mutants.mutant import Mutant
 
 COPIED = ("paxoskv", "tests", "scripts", "docs", "pyproject.toml")
-SETTINGS = ["-q", "-x", "--tb=line", "-p", "no:cacheprovider", "--hypothesis-seed=0"]
+SETTINGS = ["-q", "-x", "--tb=line", "-p", "no:cacheprovider"]
 HANGS_S = 60.0
 """A single test that takes so long hangs; the slowest takes a few seconds."""
 FOUND_NOTHING = 5
