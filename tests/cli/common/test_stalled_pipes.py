@@ -7,6 +7,7 @@ import os
 import select
 import signal
 import sys
+from asyncio.subprocess import Process
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +16,7 @@ import pytest
 import paxoskv
 from paxoskv.cli.common.async_runner import run_loop
 from paxoskv.cli.migration.import_parser import CutOff
+from paxoskv.launcher.node_process_signals import _state_letter
 from tests.cli.conftest import PATIENCE_S, Shell, Spawn, ending
 from tests.cli.migration.parsing import read
 from tests.support import PortLease, eventually
@@ -36,8 +38,17 @@ def has_room(pipe: int) -> bool:
     return bool(select.select([], [pipe], [], 0)[1])
 
 
-async def until_full(pipe: int) -> None:
+async def until_asleep(process: Process) -> None:
+    """Wait until a process sleeps in a system call, which a signal then interrupts.
+
+    If a signal comes in the microseconds before such a call, Python runs its handler only after the call has returned.
+    """
+    await eventually(lambda: _state_letter(process.pid) == "S", within_s=60)
+
+
+async def until_stalled(process: Process, pipe: int) -> None:
     await eventually(lambda: not has_room(pipe), within_s=60)
+    await until_asleep(process)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGKILL])
@@ -49,7 +60,7 @@ async def test_a_signal_ends_a_stalled_backup_and_leaves_no_copy(
     (scratch := tmp_path / "scratch").mkdir()
     monkeypatch.setenv("TMPDIR", str(scratch))
     process = await spawn("backup", "-", "--endpoints", paxoskv_node.endpoints, stdout=pipe)
-    await until_full(pipe)
+    await until_stalled(process, pipe)
     process.send_signal(number)
     assert ((await ending(process))[0], os.listdir(scratch)) == (-number, [])
 
@@ -66,7 +77,7 @@ async def test_sigterm_ends_a_command_that_waits_for_its_reader(
     if line.startswith("elect"):
         await spawn("elect", "e", LARGE, stdout=asyncio.subprocess.DEVNULL)
     process = await spawn(*line.split(), stdout=pipe, stderr=pipe)
-    await until_full(pipe)
+    await until_stalled(process, pipe)
     process.terminate()
     assert (await ending(process))[0] == code
 
@@ -80,7 +91,7 @@ async def test_one_sigint_ends_a_command_that_waits_for_its_reader(
     if line.startswith("elect"):
         await spawn("elect", "e", LARGE, stdout=asyncio.subprocess.DEVNULL)
     process = await spawn(*line.split(), stdout=pipe, **({"stderr": pipe} if shares_pipe else {}))
-    await until_full(pipe)
+    await until_stalled(process, pipe)
     process.send_signal(signal.SIGINT)
     code, _, messages = await ending(process)
     assert (code, "Traceback" in messages) == (130, False)
@@ -88,7 +99,7 @@ async def test_one_sigint_ends_a_command_that_waits_for_its_reader(
 
 async def test_one_sigint_ends_a_command_whose_error_waits_for_its_reader(spawn: Spawn, pipe: int) -> None:
     process = await spawn("get", "key", LARGE, stderr=pipe)
-    await until_full(pipe)
+    await until_stalled(process, pipe)
     process.send_signal(signal.SIGINT)
     assert (await ending(process))[0] == 130
 
@@ -101,6 +112,7 @@ async def test_one_sigint_ends_a_command_outside_a_loop_whose_error_output_is_fu
     os.mkfifo(script := tmp_path / "script")
     process = await spawn("txn", str(script), stderr=pipe)
     with await asyncio.to_thread(script.open, "wb"):  # This returns when the command has opened it too.
+        await until_asleep(process)
         process.send_signal(signal.SIGINT)
         assert (await ending(process))[0] == 130
 
@@ -111,7 +123,7 @@ async def test_an_export_that_sigint_has_cut_cannot_be_imported(shell: Shell, sp
     with os.fdopen(reader, "rb") as output:
         with os.fdopen(writer, "wb"):
             process = await spawn("export", stdout=writer)
-            await until_full(writer)
+            await until_stalled(process, writer)
         process.send_signal(signal.SIGINT)
         assert (await ending(process))[0] == 130
         with pytest.raises(CutOff):
@@ -136,7 +148,7 @@ async def test_the_shell_prints_into_its_pipe_again_after_ctrl_c(shell: Shell, t
         )
         try:
             keys.write(b"range large\n")
-            await until_full(writer)
+            await until_stalled(process, writer)
             ours.close()
             process.send_signal(signal.SIGINT)
             assert await asyncio.wait_for(process.stderr.readline(), PATIENCE_S) == b"\n", "it ends the line of ^C"
