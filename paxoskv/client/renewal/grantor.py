@@ -8,16 +8,22 @@ from paxoskv.client.transport.session import Writer
 class Grantor:
     """The cluster that grants leases through a writer.
 
-    has_gone_back: its nodes have started from old copies of their directories, and give out the same numbers again.
+    Nodes that start from old copies of their directories give out the same numbers again, so they are another grantor.
     """
 
     def __init__(self, writer: Writer) -> None:
         self._writer = writer
-        self.has_gone_back = False
+        self._has_gone_back = self._is_copy = False
 
-    async def is_reached_by(self, writer: Writer, deadline_s: float) -> bool:
-        """Whether a later writer, as of a client that was opened again, leads to this cluster. Raises: PaxoskvError."""
-        if self.has_gone_back:
+    def replace_by_copy(self) -> Grantor:
+        """Note that the nodes have started from old copies, and return the grantor that they are now."""
+        copy = Grantor(self._writer)
+        self._has_gone_back = copy._is_copy = True
+        return copy
+
+    async def continues(self, earlier: Grantor, deadline_s: float) -> bool:
+        """Whether this is the cluster of an earlier grantor, as before a client was reopened. Raises: PaxoskvError."""
+        if earlier._has_gone_back or self._is_copy:
             return False
-        await writer.settle(deadline_s)  # A writer knows its cluster only once a node has answered.
-        return not self._writer.cluster.contradicts(writer.cluster)
+        await self._writer.settle(deadline_s)  # A writer knows its cluster only once a node has answered.
+        return not self._has_gone_back and earlier._writer.cluster.recognizes(self._writer.cluster)

@@ -289,8 +289,7 @@ class LeaseKeepalive:
 
     def on_founded_again(self) -> None:
         """Mark all leases as lost, and never revoke them, because their numbers may now be other clients'."""
-        self._grantor.has_gone_back = True
-        self._grantor = Grantor(self._writer)
+        self._grantor = self._grantor.replace_by_copy()
         self.on_replaced()
 
     def on_replaced(self) -> None:
@@ -409,7 +408,7 @@ class LeaseKeepalive:
 
     async def _write_revoke(self, lease: int, kept: KeptLease | None, deadline_s: float) -> None:
         grantor = self._grantor if kept is None else kept.grantor
-        if grantor is not self._grantor and not await grantor.is_reached_by(self._writer, deadline_s):
+        if grantor is not self._grantor and not await self._grantor.continues(grantor, deadline_s):
             raise LeaseNotFound(f"lease {lease} has ended with the cluster that granted it")
         _, reply = await self._writer.write(
             deadline_s, reply_validation.reply_to(commands.REVOKE), commands.revoke, (lease,)

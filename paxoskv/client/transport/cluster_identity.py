@@ -32,30 +32,36 @@ class ClusterIdentity(NamedTuple):
         """Return this identity, with the members that a node of the same cluster has named."""
         return ClusterIdentity(self.id, {**(node.incarnations or {}), **(self.incarnations or {}), **node._met})
 
-    def contradicts(self, other: ClusterIdentity) -> bool:
-        """Whether these are certainly two clusters."""
-        ours, theirs = self._met, other._met
-        return self.id != other.id or bool(ours.keys() & theirs.keys() and not ours.items() & theirs.items())
+    def recognizes(self, later: ClusterIdentity) -> bool:
+        """Whether a node that answers now counts as one of this cluster."""
+        if self._contradicts(later):
+            return False
+        ours, theirs = self.incarnations, later.incarnations
+        if not ours or theirs is None or self._met.items() & later._met.items():
+            return True
+        # Every member that the client has met may have left. Those that remain were members then, or have joined since
+        # with higher numbers.
+        return bool(theirs) and all(one not in self._met and (one in ours or one > max(ours)) for one in theirs)
 
     def objection_to(self, node: ClusterIdentity, endpoint: object) -> PaxoskvError | None:
         """Return why the node at an endpoint must not be used, or None if it is of this cluster."""
-        if self.contradicts(node):
+        if self.recognizes(node):
+            return None
+        if self._contradicts(node):
             its = "a new cluster with the old id" if node.id == self.id else f"cluster {node.id:.40}, not {self.id:.40}"
             return AnotherCluster(
                 f"{endpoint} belongs to {its}: another cluster answers there, perhaps one that was restored or wiped."
                 " Create a new client, or list the nodes of only one cluster"
             )
-        ours, theirs = self.incarnations, node.incarnations
-        if not ours or theirs is None or self._met.items() & node._met.items():
-            return None
-        # Every member that the client has met may have left. Those that remain were members then, or have joined since
-        # with higher numbers.
-        if theirs.keys().isdisjoint(self._met) and any(member in ours or member > max(ours) for member in theirs):
-            return None
         return Unavailable(
             f"{endpoint}: it knows none of the members that this client has met. It may be new, and lack a leader. If"
             " the nodes were wiped, create a new client"
         )
+
+    def _contradicts(self, other: ClusterIdentity) -> bool:
+        """Whether these are certainly two clusters."""
+        ours, theirs = self._met, other._met
+        return self.id != other.id or bool(ours.keys() & theirs.keys() and not ours.items() & theirs.items())
 
 
 UNKNOWN = ClusterIdentity("")

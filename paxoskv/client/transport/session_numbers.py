@@ -44,7 +44,7 @@ class Leftover(NamedTuple):
 
         Nodes that all start from old copies of their directories keep their identity, but give out numbers again.
         """
-        return not self.cluster.contradicts(session.cluster) and self.id < session.id and self.slot < session.slot
+        return self.cluster.recognizes(session.cluster) and self.id < session.id and self.slot < session.slot
 
 
 class Session:

@@ -12,6 +12,7 @@ from paxoskv.launcher.nodes import try_status
 from paxoskv.net import protocol
 from paxoskv.node.config import NodeConfig
 from tests.client.fake import FakeStore
+from tests.client.mishaps import found_again, put_and_see
 from tests.cluster.wire import wire
 from tests.nodes import PATIENCE_S, Running, config_in, running
 from tests.support import LOOPBACK, eventually
@@ -38,6 +39,7 @@ FOUNDERS = {1: "a", 2: "b", 3: "c"}
         pytest.param({4: "d", 5: "e", 6: "f"}, FOUNDERS, Unavailable, id="wiped, or removed long ago"),
         pytest.param({3: "c"}, {1: "x", 2: "y", 3: ""}, Unavailable, id="wiped after a shrink to the last"),
         pytest.param({1: "a"}, {1: "", 2: "y", 3: "z"}, Unavailable, id="wiped after a shrink to the first"),
+        pytest.param({3: "", 4: "d", 5: "e"}, FOUNDERS, Unavailable, id="wiped, and the last founder was never met"),
         pytest.param(FOUNDERS, {}, Unavailable, id="a new directory"),
     ],
 )
@@ -130,8 +132,9 @@ async def test_a_holder_learns_of_a_wipe_before_its_lease_would_expire(node):
             lock.check()
 
 
-async def test_a_client_that_is_opened_again_revokes_no_lease_of_its_earlier_cluster(node):
-    node.incarnations = {1: "old"}
+@pytest.mark.parametrize("member", [1, 2], ids=["the founder", "its replacement"])
+async def test_a_client_that_is_opened_again_revokes_no_lease_of_its_earlier_cluster(node, member):
+    node.incarnations = {member: "old"}
     async with aio.connect(node.endpoint) as kv:
         old_lease = await kv.lease(3600).__aenter__()
         wipe(node)
@@ -142,6 +145,23 @@ async def test_a_client_that_is_opened_again_revokes_no_lease_of_its_earlier_clu
             await kv.put("held", "v", lease=lease)
             assert not await old_lease.end()
             assert (await kv.get("held")).value == b"v"
+
+
+async def test_a_client_that_is_opened_again_revokes_no_earlier_lease_in_an_old_copy(node):
+    async with aio.connect(node.endpoint) as kv:
+        old_lease = await kv.lease(3600).__aenter__()
+        await kv.close()
+        await kv.open()
+        async with kv.watch("k") as watch:
+            await put_and_see(kv, watch, 30)
+            found_again(node)
+            with pytest.raises(AnotherCluster):
+                await watch.next(PATIENCE_S)
+        async with aio.connect(node.endpoint) as other, other.lease(3600) as lease:
+            assert lease.id == old_lease.id
+            await other.put("held", "v", lease=lease)
+            assert not await old_lease.end()
+            assert (await other.get("held")).value == b"v"
 
 
 async def test_a_client_that_is_opened_again_revokes_a_lease_that_closing_has_left(node):
