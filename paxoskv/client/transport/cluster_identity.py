@@ -32,9 +32,14 @@ class ClusterIdentity(NamedTuple):
         """Return this identity, with the members that a node of the same cluster has named."""
         return ClusterIdentity(self.id, {**(node.incarnations or {}), **(self.incarnations or {}), **node._met})
 
+    def contradicts(self, other: ClusterIdentity) -> bool:
+        """Whether these are certainly two clusters."""
+        ours, theirs = self._met, other._met
+        return self.id != other.id or bool(ours.keys() & theirs.keys() and not ours.items() & theirs.items())
+
     def recognizes(self, later: ClusterIdentity) -> bool:
         """Whether a node that answers now counts as one of this cluster."""
-        if self._contradicts(later):
+        if self.contradicts(later):
             return False
         ours, theirs = self.incarnations, later.incarnations
         if not ours or theirs is None or self._met.items() & later._met.items():
@@ -47,7 +52,7 @@ class ClusterIdentity(NamedTuple):
         """Return why the node at an endpoint must not be used, or None if it is of this cluster."""
         if self.recognizes(node):
             return None
-        if self._contradicts(node):
+        if self.contradicts(node):
             its = "a new cluster with the old id" if node.id == self.id else f"cluster {node.id:.40}, not {self.id:.40}"
             return AnotherCluster(
                 f"{endpoint} belongs to {its}: another cluster answers there, perhaps one that was restored or wiped."
@@ -57,11 +62,6 @@ class ClusterIdentity(NamedTuple):
             f"{endpoint}: it knows none of the members that this client has met. It may be new, and lack a leader. If"
             " the nodes were wiped, create a new client"
         )
-
-    def _contradicts(self, other: ClusterIdentity) -> bool:
-        """Whether these are certainly two clusters."""
-        ours, theirs = self._met, other._met
-        return self.id != other.id or bool(ours.keys() & theirs.keys() and not ours.items() & theirs.items())
 
 
 UNKNOWN = ClusterIdentity("")

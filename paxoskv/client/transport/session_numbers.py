@@ -42,9 +42,10 @@ class Leftover(NamedTuple):
     def precedes(self, session: Session) -> bool:
         """Whether a session that was opened later is one of the same cluster, as far as a client can tell.
 
-        Nodes that all start from old copies of their directories keep their identity, but give out numbers again.
+        Nodes that all start from old copies of their directories keep their identity, but give out numbers again. A
+        cluster that is merely not recognized counts as the same, because a forgotten session could still write there.
         """
-        return self.cluster.recognizes(session.cluster) and self.id < session.id and self.slot < session.slot
+        return not self.cluster.contradicts(session.cluster) and self.id < session.id and self.slot < session.slot
 
 
 class Session:

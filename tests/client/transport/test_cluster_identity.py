@@ -7,6 +7,7 @@ import pytest
 
 from paxoskv import Lock, aio
 from paxoskv.client.transport.cluster_identity import ClusterIdentity
+from paxoskv.client.transport.session_numbers import Leftover, Session
 from paxoskv.errors import AnotherCluster, LeaseLost, Unavailable
 from paxoskv.launcher.nodes import try_status
 from paxoskv.net import protocol
@@ -51,6 +52,12 @@ def test_a_node_is_judged_by_the_members_that_it_knows(ours, theirs, error):
 def test_a_node_that_has_not_met_a_member_makes_no_client_forget_it():
     known = ClusterIdentity("c1", {1: "a", 2: ""}).extended_by(ClusterIdentity("c1", {1: "", 2: "b", 3: ""}))
     assert known.incarnations == {1: "a", 2: "b", 3: ""}
+
+
+@pytest.mark.parametrize(("later", "is_ended"), [({}, True), ({3: "", 4: "d"}, True), ({1: "x"}, False)])
+def test_an_old_session_is_ended_unless_its_cluster_is_certainly_gone(later, is_ended):
+    leftover = Leftover(ClusterIdentity("c1", FOUNDERS), id=1, slot=1, command=b"")
+    assert leftover.precedes(Session(2, ClusterIdentity("c1", later), slot=2)) == is_ended
 
 
 def wipe(node):
