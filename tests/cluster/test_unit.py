@@ -47,7 +47,10 @@ def unprivileged() -> list[str]:
     """Return the command that drops all rights but those of the unit."""
     user = ["setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", f"--groups={GROUP}"]
     command = [*user, "--inh-caps=-all", "--bounding-set=-all", "--no-new-privs"]
-    if shutil.which("setpriv") is None or subprocess.run([*command, sys.executable, "-c", "import paxoskv"]).returncode:
+    # setpriv still has root's rights when it starts a program. In a path with a space, that program is a shell script,
+    # which then has to reach Python without them.
+    probe = [*command, Path(sys.executable).with_name("paxoskv"), "--version"]
+    if shutil.which("setpriv") is None or subprocess.run(probe).returncode:
         pytest.skip(
             "NOT TESTED: the unit's user; other users than root cannot run paxoskv here, or there is no setpriv"
         )
