@@ -24,15 +24,13 @@ from functools import wraps
 from itertools import count
 from random import Random
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
 from paxoskv.net.dialling import Target
 from paxoskv.sync import loop_thread
 from tests.support import Clock
-
-T = TypeVar("T")
 
 TURN_S = 1e-6
 """A turn of the loop takes this long. Otherwise a wait for the rest of a rounded time could repeat for ever."""
@@ -114,10 +112,10 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         self._make_socket_transport(far, factory())
         return near
 
-    def run_in_executor(self, executor: None, work: Callable[..., T], *args: Any) -> asyncio.Future[T]:
+    def run_in_executor[T](self, executor: None, work: Callable[..., T], *args: Any) -> asyncio.Future[T]:
         return self.hold_clock_until(self._threads.submit(work, *args))
 
-    def hold_clock_until(self, done: Future[T]) -> asyncio.Future[T]:
+    def hold_clock_until[T](self, done: Future[T]) -> asyncio.Future[T]:
         """Return a future of this loop for the work of a thread."""
         self._count_threads(+1)
         outcome = asyncio.futures.wrap_future(done, loop=self)
@@ -146,7 +144,7 @@ class BorrowedLoop(loop_thread.LoopThread):
         self._calls = {}
         self._keepers = set()
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         assert threading.current_thread() is not threading.main_thread(), (
             "call a blocking client with `asyncio.to_thread`"
         )

@@ -4,23 +4,21 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from paxoskv.client.arguments import UNBOUNDED, Interval, within
 from paxoskv.client.steps import Operation
 from paxoskv.errors import BadRequest
 from paxoskv.kv import operations
 
-T = TypeVar("T")
 
-
-class RangeDeletion(Operation[T]):
+class RangeDeletion[T](Operation[T]):
     """A deletion, with what its caller has said to mean. Only the view that sends it can tell whether it is a slip."""
 
     everything = with_locks = False
 
 
-class EmptyDeletion(Operation[T]):
+class EmptyDeletion[T](Operation[T]):
     """A deletion with a limit of 0. In the log, that limit means no limit, so this only counts the range for `more`."""
 
     __slots__ = ()

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Generic
 
 from paxoskv.etcd.messages import AuthenticateRequest
-from paxoskv.etcd.methods import AUTHENTICATE, Method, Request, Response
+from paxoskv.etcd.methods import AUTHENTICATE, Method
 from paxoskv.grpc.client import Channel, ClientCall
-from paxoskv.grpc.protobuf import BadMessage, decode, encode
+from paxoskv.grpc.protobuf import BadMessage, Message, decode, encode
 from paxoskv.grpc.status import Code, RpcError
 
 
-async def call(channel: Channel, method: Method[Request, Response], request: Request) -> Response:
+async def call[Request: Message, Response: Message](
+    channel: Channel, method: Method[Request, Response], request: Request
+) -> Response:
     """Send one request, and return its response. Raises: RpcError."""
     return _decoded(method, await channel.unary(method.path, encode(request)))
 
@@ -24,7 +25,7 @@ async def log_in(channel: Channel, user: str, password: str) -> None:
     channel.metadata[b"token"] = (await call(channel, AUTHENTICATE, AuthenticateRequest(user, password))).token.encode()
 
 
-class Stream(Generic[Request, Response]):
+class Stream[Request: Message, Response: Message]:
     """A call with many requests or responses."""
 
     def __init__(self, method: Method[Request, Response], raw: ClientCall) -> None:
@@ -43,13 +44,15 @@ class Stream(Generic[Request, Response]):
 
 
 @contextmanager
-def stream(channel: Channel, method: Method[Request, Response]) -> Iterator[Stream[Request, Response]]:
+def stream[Request: Message, Response: Message](
+    channel: Channel, method: Method[Request, Response]
+) -> Iterator[Stream[Request, Response]]:
     """Keep a call open until the end of the block. Raises: RpcError."""
     with channel.open(method.path) as raw:
         yield Stream(method, raw)
 
 
-def _decoded(method: Method[Request, Response], response: bytes) -> Response:
+def _decoded[Request: Message, Response: Message](method: Method[Request, Response], response: bytes) -> Response:
     try:
         return decode(method.response, response)
     except BadMessage as error:

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NamedTuple, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -31,9 +31,6 @@ _ONE_BYTE = [bytes((number,)) for number in range(128)]
 
 class Message(msgspec.Struct, gc=False):
     """The base of all messages. Every field has its zero value as the default."""
-
-
-M = TypeVar("M", bound=Message)
 
 
 class BadMessage(ValueError):
@@ -163,7 +160,7 @@ def encode(message: Message) -> bytes:
 # Decoding
 
 
-def decode(cls: type[M], data: bytes, fields_max: int = sys.maxsize) -> M:
+def decode[M: Message](cls: type[M], data: bytes, fields_max: int = sys.maxsize) -> M:
     """Return the message in `data`. Unknown fields are skipped.
 
     fields_max: in all nested messages together. It bounds the time that hostile input takes. Raises: BadMessage.

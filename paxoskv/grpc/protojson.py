@@ -17,7 +17,6 @@ from paxoskv.grpc.protobuf import (
     BadMessage,
     Cursor,
     Field,
-    M,
     Message,
     Parts,
     UInt32,
@@ -119,7 +118,7 @@ def _written(field: Field, value: Any) -> Any:
     return next((one.name for one in field.type if one == value), value) if isinstance(kind, EnumType) else value
 
 
-def from_json(cls: type[M], document: Any, depth: int = 1) -> M:
+def from_json[M: Message](cls: type[M], document: Any, depth: int = 1) -> M:
     """Return the message of a JSON object. Names may be in camelCase; unknown ones are ignored. Raises: BadMessage."""
     if type(document) is not dict:
         raise BadMessage(f"a {cls.__name__} is a JSON object, not {shown(document)}")

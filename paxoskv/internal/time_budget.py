@@ -10,7 +10,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Generator
 from time import thread_time
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 TURN_S = 0.02
 """The time for all such work in one turn."""
@@ -24,9 +24,8 @@ REST_S_MAX = 1.0
 _CARRIED_SHARE = 0.1
 """Less than this part of a budget is carried into the next turn, which saves a callback in most turns."""
 
-T = TypeVar("T")
 
-Steps = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 """Work that yields about every 0.1 ms, and returns a result. The node's state may change at each yield."""
 
 
@@ -116,7 +115,7 @@ class Budget:
         self.defer(grant)
         await granted.wait()
 
-    async def run(self, steps: Steps[T]) -> T:
+    async def run[T](self, steps: Steps[T]) -> T:
         """Run as many steps in each turn as there is time for. Return or raise what the work does."""
         outcome: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from scripts.endurance.events import (
     MESSAGE,
@@ -28,8 +28,6 @@ from scripts.endurance.events import (
 
 STALL_S = 30.0
 """Three default TTLs. After a failover, a key that nobody uses any more may block the others for one of them."""
-
-EventT = TypeVar("EventT", bound=Event)
 
 
 class Unlisted(Exception):
@@ -88,7 +86,7 @@ class Ledger:
         else:
             self._events.append(event)
 
-    def of(self, kind: type[EventT]) -> list[EventT]:
+    def of[EventT: Event](self, kind: type[EventT]) -> list[EventT]:
         """Return the events of one kind."""
         return [event for event in self._events if isinstance(event, kind)]
 

@@ -12,7 +12,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -28,8 +28,6 @@ from scripts.endurance.troubled_locks import ELECTION
 from scripts.endurance.worker import RETRY_S, WORKERS, Report
 from scripts.endurance.workloads import Config
 
-T = TypeVar("T")
-
 QUIET_S = 1.0
 
 
@@ -42,7 +40,7 @@ class Observer:
     report: Report
     end: asyncio.Event
 
-    async def follow(self, items: AsyncIterator[T]) -> AsyncIterator[T]:
+    async def follow[T](self, items: AsyncIterator[T]) -> AsyncIterator[T]:
         """Yield the items until the workers have exited, and no more come."""
         while True:
             try:

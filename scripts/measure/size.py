@@ -18,8 +18,9 @@ import uvloop
 
 from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.client import call
-from paxoskv.etcd.methods import Method, Request, Response
+from paxoskv.etcd.methods import Method
 from paxoskv.grpc.client import Channel, connect
+from paxoskv.grpc.protobuf import Message
 from paxoskv.launcher.process import THIS
 from paxoskv.node.state.checkpointer import IDLE_S
 from scripts.cluster import NODES, Cluster, cluster, http_endpoint, wait_for
@@ -261,7 +262,9 @@ async def _connect(endpoint: str) -> Channel:
     return await connect(host, int(port))
 
 
-def _ask(endpoint: str, method: Method[Request, Response], request: Request) -> Response:
+def _ask[Request: Message, Response: Message](
+    endpoint: str, method: Method[Request, Response], request: Request
+) -> Response:
     async def ask() -> Response:
         async with await _connect(endpoint) as channel:
             return await call(channel, method, request)

@@ -6,7 +6,6 @@ import gc
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 from unittest.mock import AsyncMock, MagicMock
 
 import pytest
@@ -19,11 +18,9 @@ from tests.sync.interrupts import await_true, interrupt_when
 
 PATIENCE_S = 60.0
 
-T = TypeVar("T")
-
 
 @pytest.fixture
-def aside() -> Iterator[Callable[[Callable[[], T]], Callable[[], T]]]:
+def aside[T]() -> Iterator[Callable[[Callable[[], T]], Callable[[], T]]]:
     """Begin a call on a thread of its own; what is returned waits for its end."""
     with ThreadPoolExecutor(16) as threads:
 

@@ -5,11 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from paxoskv.client.unchecked_reads import reading_for
-
-T = TypeVar("T")
 
 FOREVER_S = 1e7
 """The timeout of a write that releases something. In effect, only its answer or closing the client ends it."""
@@ -25,7 +23,7 @@ class BackgroundTasks:
         self._on_died = on_died
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
-    def begin(self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
+    def begin[T](self, work: Coroutine[Any, Any, T], name: str) -> asyncio.Task[T]:
         """Run `work` in the background."""
         with reading_for():  # If the work of `transact` has caused the task, it still sees nothing that the task reads.
             task = asyncio.create_task(work, name=f"paxoskv client: {name}")
@@ -64,7 +62,7 @@ class Cleanups:
         self._background = background
         self._open: dict[asyncio.Task[Any], Callable[[], Coroutine[Any, Any, Any]]] = {}
 
-    def begin(self, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
+    def begin[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
         """Start a cleanup, and return its task, which the caller may await.
 
         work: retries until it succeeds, or until there is nothing left to release.

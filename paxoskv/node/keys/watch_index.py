@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from paxoskv.net import protocol
 
@@ -27,11 +27,7 @@ class Watched(Interval, Protocol):
     options: int
 
 
-_Item = TypeVar("_Item", bound=Interval)
-_Group = TypeVar("_Group", bound=Watched)
-
-
-class WatchIndex(Generic[_Group]):
+class WatchIndex[Group: Watched]:
     """The groups of watches, indexed by what they watch: one key, a prefix, or any interval.
 
     A key is looked up as it is, then by its prefix of every length in use, then in the intervals. So a thousand watches
@@ -39,19 +35,19 @@ class WatchIndex(Generic[_Group]):
     options.
     """
 
-    def __init__(self, new_group: Callable[[bytes, bytes, int], _Group]) -> None:
+    def __init__(self, new_group: Callable[[bytes, bytes, int], Group]) -> None:
         self._new_group = new_group
-        self._groups: dict[Key, _Group] = {}
-        self._keys: dict[bytes, list[_Group]] = {}
-        self._prefixes: dict[bytes, list[_Group]] = {}
+        self._groups: dict[Key, Group] = {}
+        self._keys: dict[bytes, list[Group]] = {}
+        self._prefixes: dict[bytes, list[Group]] = {}
         self._lengths: list[int] = []
         self._used: dict[int, int] = {}
-        self._intervals: Intervals[_Group] = Intervals()
+        self._intervals: Intervals[Group] = Intervals()
 
     def __bool__(self) -> bool:
         return bool(self._groups)
 
-    def group(self, start: bytes, end: bytes, options: int) -> _Group:
+    def group(self, start: bytes, end: bytes, options: int) -> Group:
         """Return the group with exactly these keys and options, creating it if necessary."""
         group = self._groups.get((start, end, options))
         if group is None:
@@ -59,11 +55,11 @@ class WatchIndex(Generic[_Group]):
             self._place(group)
         return group
 
-    def groups(self) -> list[_Group]:
+    def groups(self) -> list[Group]:
         """Return all groups."""
         return list(self._groups.values())
 
-    def drop(self, group: _Group) -> None:
+    def drop(self, group: Group) -> None:
         """Remove a group that has become empty."""
         del self._groups[group.start, group.end, group.options]
         if group.end == group.start + b"\0":
@@ -74,7 +70,7 @@ class WatchIndex(Generic[_Group]):
         else:
             self._intervals.remove(group)
 
-    def watching(self, key: bytes) -> list[_Group]:
+    def watching(self, key: bytes) -> list[Group]:
         """Return the groups that watch `key`."""
         found = list(self._keys.get(key, ()))
         for length in self._lengths:
@@ -87,7 +83,7 @@ class WatchIndex(Generic[_Group]):
             found += self._intervals.containing(key)
         return found
 
-    def _place(self, group: _Group) -> None:
+    def _place(self, group: Group) -> None:
         if group.end == group.start + b"\0":
             self._keys.setdefault(group.start, []).append(group)
         elif group.end == protocol.prefix_end(group.start) and self._use_length(len(group.start)):
@@ -111,13 +107,13 @@ class WatchIndex(Generic[_Group]):
             self._lengths.remove(length)
 
 
-def _take_out(places: dict[bytes, list[_Group]], start: bytes, group: _Group) -> None:
+def _take_out[Group: Watched](places: dict[bytes, list[Group]], start: bytes, group: Group) -> None:
     places[start].remove(group)
     if not places[start]:
         del places[start]
 
 
-class Intervals(Generic[_Item]):
+class Intervals[Item: Interval]:
     """A set of intervals. Adding one costs O(log n) amortized, and finding those of a key O(log n ** 2 + found).
 
     The intervals are kept in immutable trees of decreasing size. A new interval is a tree of one, and trees of similar
@@ -125,14 +121,14 @@ class Intervals(Generic[_Item]):
     """
 
     def __init__(self) -> None:
-        self._alive: dict[_Item, None] = {}
-        self._trees: list[_Tree[_Item]] = []
+        self._alive: dict[Item, None] = {}
+        self._trees: list[_Tree[Item]] = []
         self._dead = 0
 
     def __len__(self) -> int:
         return len(self._alive)
 
-    def add(self, item: _Item) -> None:
+    def add(self, item: Item) -> None:
         """Add an interval that has never been in the set."""
         self._alive[item] = None
         items = [item]
@@ -140,7 +136,7 @@ class Intervals(Generic[_Item]):
             items += self._trees.pop().items
         self._trees.append(_Tree(items))
 
-    def remove(self, item: _Item) -> None:
+    def remove(self, item: Item) -> None:
         """Remove an interval permanently."""
         del self._alive[item]
         self._dead += 1
@@ -148,15 +144,15 @@ class Intervals(Generic[_Item]):
             self._dead = 0
             self._trees = [_Tree(list(self._alive))] if self._alive else []
 
-    def containing(self, key: bytes) -> list[_Item]:
+    def containing(self, key: bytes) -> list[Item]:
         """Return the intervals that `key` lies in."""
-        found: list[_Item] = []
+        found: list[Item] = []
         for tree in self._trees:
             tree.find(key, found)
         return [item for item in found if item in self._alive] if self._dead else found
 
 
-class _Tree(Generic[_Item]):
+class _Tree[Item: Interval]:
     """Intervals sorted by start. The middle of each slice is the root of a tree whose subtrees are its two halves.
 
     tops: for each root, the greatest end in its tree, or b"" if one of its intervals is unbounded.
@@ -164,12 +160,12 @@ class _Tree(Generic[_Item]):
 
     __slots__ = ("items", "tops")
 
-    def __init__(self, items: list[_Item]) -> None:
+    def __init__(self, items: list[Item]) -> None:
         self.items = sorted(items, key=lambda item: item.start)
         self.tops = [item.end for item in self.items]
         self._raise_top(0, len(items))
 
-    def find(self, key: bytes, found: list[_Item]) -> None:
+    def find(self, key: bytes, found: list[Item]) -> None:
         """Add the intervals that `key` lies in."""
         stretches = [(0, len(self.items))]
         while stretches:

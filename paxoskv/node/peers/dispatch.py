@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from paxoskv.net import fast_decoding, field_validation, protocol
 from paxoskv.net.fast_decoding import Messages
@@ -20,8 +20,6 @@ from paxoskv.paxos.ballot import NodeId
 
 _FORWARDS = fast_decoding.command_shape(FORWARD)
 _PUT_ANSWERS = fast_decoding.put_answer_shape(FORWARDED)
-
-M = TypeVar("M")
 
 
 class Disconnected:
@@ -45,7 +43,7 @@ class Dispatcher:
         self.sinks: dict[NodeId, Sink] = {}
         self._handlers: defaultdict[type, list[Callable[[NodeId, Any], object]]] = defaultdict(list)
 
-    def on(self, kind: type[M], handler: Callable[[NodeId, M], object]) -> None:
+    def on[M](self, kind: type[M], handler: Callable[[NodeId, M], object]) -> None:
         """Call `handler(peer, message)` for each message of a class, after the handlers that were added before.
 
         The events that this module and `admission` define arrive like messages. A handler may raise Implausible, which

@@ -8,7 +8,7 @@ import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import Interval, Text, interval, to_bytes, to_key
@@ -78,9 +78,6 @@ def described(directory: bytes) -> str:
     """Return the name of a directory's recipe for messages, such as `the lock 'jobs'`."""
     name, kind = wait_queues.split(directory)
     return f"the {kind.decode()} {name.decode(errors='backslashreplace')!r:.80}"
-
-
-T = TypeVar("T")
 
 
 class QueuePosition(LeasedKey):
@@ -186,7 +183,7 @@ class QueuePosition(LeasedKey):
                     witness = self._predecessor  # Holders may change faster than a waiter can look.
         return True
 
-    async def persist(self, work: Callable[[], Awaitable[T]], until_s: float | None) -> T:
+    async def persist[T](self, work: Callable[[], Awaitable[T]], until_s: float | None) -> T:
         """Run `work`, which needs the place, and return its result. After an outage, rejoin the line and run it again.
 
         Raises: as `through_outages`; LeaseLost if `leave` was called meanwhile.

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from contextvars import Context
 from datetime import tzinfo
-from typing import Self, TypeVar
+from typing import Self
 
 from paxoskv.client import internals_for_recipes
 from paxoskv.client.arguments import Text, to_key, to_limit_s
@@ -20,8 +20,6 @@ from paxoskv.recipes.base.wait_queue import to_store
 from paxoskv.recipes.base.work import Call, Work, check_work, followed_by
 from paxoskv.recipes.jobs.periodic_job import PeriodicJob
 from paxoskv.recipes.jobs.timetable import Timed, Timetable
-
-WorkT = TypeVar("WorkT", bound=Work)
 
 
 class Scheduler:
@@ -56,7 +54,7 @@ class Scheduler:
     def __getitem__(self, name: Text) -> PeriodicJob:
         return self._jobs[to_key(name)]
 
-    def job(
+    def job[WorkT: Work](
         self,
         name: Text,
         period_s: float | None = None,

@@ -11,8 +11,9 @@ from random import Random
 from paxoskv.client.arguments import interval
 from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.client import call, stream
-from paxoskv.etcd.methods import Method, Request, Response
+from paxoskv.etcd.methods import Method
 from paxoskv.grpc.client import Channel, connect
+from paxoskv.grpc.protobuf import Message
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.launcher.nodes import deadline, poll
 from paxoskv.launcher.ports import LOOPBACK
@@ -168,7 +169,7 @@ class _Connection:
         if (found.grantedTTL, renewed.TTL, list(found.keys)) != (ttl_s, ttl_s, keys):
             self._owner.surprises.append(f"a lease of {ttl_s} s with the keys {keys} is shown as {found}, {renewed}")
 
-    async def _recorded(
+    async def _recorded[Request: Message, Response: Message](
         self,
         f: str,
         key: bytes,
@@ -193,7 +194,9 @@ class _Connection:
     def _ok(self, response: m.Response, result: bytes | TxnOutcome | None = None) -> None:
         self._history.ok(self._process, result, time_ns=time.monotonic_ns(), revision=revision_of(response))
 
-    async def _call(self, method: Method[Request, Response], request: Request) -> Response:
+    async def _call[Request: Message, Response: Message](
+        self, method: Method[Request, Response], request: Request
+    ) -> Response:
         async with asyncio.timeout(self._timeout_s):
             return await call(self._channel, method, request)
 

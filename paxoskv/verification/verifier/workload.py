@@ -11,7 +11,6 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from itertools import count, islice
 from random import Random
-from typing import TypeVar
 
 from paxoskv import BadRequest, Client, GetResult, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable, connect, ops
 from paxoskv.verification.checker import HistoryWriter, Step, Txn, TxnOutcome
@@ -42,7 +41,6 @@ OPERATIONS_PER_TEXT = 60
 
 COUNTER_PREFIX = b"counter-"
 
-_Result = TypeVar("_Result")
 
 CAUSED_BY_FAULTS = (Unavailable, Overloaded, OutcomeUnknown)
 _SURELY_NOT_APPLIED = (Unavailable, Overloaded, BadRequest)
@@ -269,7 +267,7 @@ class Recorder:
         self.history.ok(process, told, time_ns=time.monotonic_ns(), revision=result.revision, slot=result.slot)
         return sum(int(value or 0) for value in values)
 
-    async def _settled(self, process: int, write: Awaitable[_Result]) -> _Result:
+    async def _settled[Result](self, process: int, write: Awaitable[Result]) -> Result:
         """Return the result of a write, or record why there is none."""
         self.operations += 1
         try:

@@ -5,13 +5,12 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.methods import Method
 from paxoskv.grpc.protobuf import Message
 
-T = TypeVar("T")
 Call = tuple[Method[Any, Any], Message]
 
 ROOT, PASSWORD = "root", "secret"
@@ -91,13 +90,13 @@ class Generator:
     def _chance(self, probability: float) -> bool:
         return self._random.random() < probability
 
-    def _pick(self, *choices: T) -> T:
+    def _pick[T](self, *choices: T) -> T:
         return self._random.choice(choices)
 
     def _one_of(self, *calls: Call) -> Call:
         return self._random.choice(calls)
 
-    def _rarely(self, rare: T, usual: T, probability: float = 0.02) -> T:
+    def _rarely[T](self, rare: T, usual: T, probability: float = 0.02) -> T:
         return rare if self._chance(probability) else usual
 
     def _user(self) -> str:

@@ -11,7 +11,7 @@ import msgspec
 
 from paxoskv.etcd import messages as m, methods
 from paxoskv.etcd.client import Stream, call, stream
-from paxoskv.etcd.methods import Method, Request, Response
+from paxoskv.etcd.methods import Method
 from paxoskv.grpc.client import Channel
 from paxoskv.grpc.protobuf import Message
 from paxoskv.grpc.status import RpcError
@@ -37,7 +37,9 @@ class Server:
     def _act_as(self, user: str) -> None:
         self._channel.metadata = {b"token": self._tokens[user]} if user in self._tokens else {}
 
-    async def as_root(self, method: Method[Request, Response], request: Request) -> Response:
+    async def as_root[Request: Message, Response: Message](
+        self, method: Method[Request, Response], request: Request
+    ) -> Response:
         """Make a call that is not compared. Raises: RpcError."""
         self._act_as(ROOT)
         return await call(self._channel, method, request)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, get_args
+from typing import Any, NamedTuple, get_args, get_type_hints
 
 from paxoskv.client import ops
 from paxoskv.errors import BadRequest
@@ -99,7 +99,7 @@ def _range(count: bool = False, sort_by: Any = None, **others: Any) -> ops.Opera
 
 def _flags(make: Callable[..., object]) -> dict[str, type]:
     """Return the boolean arguments of a function in `ops`, so that a new one needs no change here."""
-    return {name: bool for name, annotation in make.__annotations__.items() if annotation == "bool"}
+    return {name: bool for name, hint in get_type_hints(make).items() if hint is bool}
 
 
 OPERATIONS: dict[str, Syntax] = {

@@ -8,7 +8,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, suppress
 from itertools import count
 from ssl import SSLContext
-from typing import TypeVar
 
 from paxoskv.aio import Entry
 from paxoskv.cli.common.failures import DENIED, UNAVAILABLE, Failure, UsageFailure
@@ -23,8 +22,6 @@ from paxoskv.grpc.protobuf import MASK_64, signed
 from paxoskv.grpc.status import Code, RpcError
 from paxoskv.net.dialling import NO_LOOKUP, SLOW_LOOKUP, Dialler
 from paxoskv.net.protocol import prefix_end
-
-T = TypeVar("T")
 
 PASSWORD_VARIABLE = "ETCDCTL_PASSWORD"
 
@@ -164,7 +161,7 @@ class Source:
 
         return [response.grantedTTL for response in await self._retrying(read)]
 
-    async def _retrying(self, read: Callable[[Channel], Awaitable[T]]) -> T:
+    async def _retrying[T](self, read: Callable[[Channel], Awaitable[T]]) -> T:
         problems: dict[Endpoint, str] = {}
         deadline_s = time.monotonic() + 2 * self._timeout_s
         for attempt in count(1):

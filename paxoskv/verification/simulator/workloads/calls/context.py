@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from paxoskv.client import ops as client_ops
 from paxoskv.client.calls.base import Consistency
@@ -16,8 +16,6 @@ from paxoskv.kv.command_schema import OPERATIONS
 from paxoskv.kv.replies import Result
 from paxoskv.verification.simulator.checks.client_replies import Judge, PendingOperation
 from paxoskv.verification.simulator.reference.model_history import Record
-
-T = TypeVar("T")
 
 KEYS = [b"a", b"b", b"c", b"d", b"e", b"f", b"g", b"h"]
 COUNTERS = [b"n1", b"n2"]
@@ -75,7 +73,7 @@ class CallContext:
         self.op = op
         return op
 
-    async def settle(self, op: PendingOperation, write: Awaitable[T]) -> T | None:
+    async def settle[T](self, op: PendingOperation, write: Awaitable[T]) -> T | None:
         """Return the result of a write. If the store has refused it, report that to the judge and return None."""
         try:
             return await write
