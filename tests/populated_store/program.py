@@ -8,6 +8,7 @@ import sys
 import time
 from contextlib import AbstractContextManager, AsyncExitStack, suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from unittest.mock import patch
 
 import paxoskv
@@ -19,6 +20,7 @@ HOUR_S = 3_600
 TTL_S = 5 * HOUR_S
 PERIOD_S = 1_000 * HOUR_S
 PARTS = ["north", "south"]
+SOME_DAY = datetime(2100, 1, 1, tzinfo=UTC)
 
 
 @dataclass
@@ -96,11 +98,10 @@ async def begin_work(kv: paxoskv.Store, stack: AsyncExitStack, tasks: asyncio.Ta
 
     tasks.create_task(paxoskv.PeriodicJob(kv, "running", PERIOD_S, ttl_s=TTL_S).run(hang))
     await has_begun.wait()
-    if hasattr(paxoskv, "Scheduler"):
-        scheduler = paxoskv.Scheduler(kv)
-        scheduler.job("scheduled", PERIOD_S, ttl_s=TTL_S)(succeed)
-        async with kv.watch("scheduled/") as records, scheduler:
-            await records.next()
+    scheduler = paxoskv.Scheduler(kv)
+    scheduler.job("scheduled", PERIOD_S, ttl_s=TTL_S)(succeed)
+    async with kv.watch("scheduled/") as records, scheduler:
+        await records.next()
 
     await paxoskv.Counter(kv, "counter").add(7)
     for cost in (1, 1, 3):
@@ -108,9 +109,25 @@ async def begin_work(kv: paxoskv.Store, stack: AsyncExitStack, tasks: asyncio.Ta
     await (await stack.enter_async_context(paxoskv.Settings(kv, "shop/", Shop))).update(seats=4)
 
 
+async def begin_timed_work(kv: paxoskv.Store, stack: AsyncExitStack) -> None:
+    """Leave an item with a key in each state, and items that wait for a time."""
+    queue = paxoskv.Queue(kv, "timed", ttl_s=TTL_S)
+    for key in ("parked", "claimed", "waiting"):
+        await queue.put(key, key=key)
+    with suppress(ValueError):
+        async with paxoskv.Queue(kv, "timed", ttl_s=TTL_S, max_attempts=1).claim():
+            await fail()
+    await stack.enter_async_context(queue.claim())
+    await queue.put("changed during its run", key="claimed")
+    await queue.put("soon", key="soon", at=datetime.fromtimestamp(time.time() + HOUR_S / 2, UTC))
+    await queue.put("some day", key="some day", at=SOME_DAY)
+    await queue.put("each year", key="each year", cron="@yearly", timezone="Europe/Berlin")
+
+
 async def die_at_work(endpoints: str, folder: str) -> None:
     async with connect(endpoints, "ann") as kv, AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
         await begin_work(kv.scoped(folder), stack, tasks)
+        await begin_timed_work(kv.scoped(folder), stack)
         await hold(kv.scoped(folder), stack, tasks)
         os._exit(0)
 
@@ -163,6 +180,18 @@ async def finish_work(kv: paxoskv.Store, has_versions: bool) -> None:
     async with paxoskv.Settings(kv, "shop/", Shop) as settings, paxoskv.Cache(kv, "shop/") as cache:
         assert await settings.update(color="red") == Shop("red", 4)
         assert (await cache.refreshed())["shop/color"].value == b"red"
+
+
+async def finish_timed_work(kv: paxoskv.Store) -> None:
+    """Run what `begin_timed_work` has left, an hour later and once the leases of the dead program are gone."""
+    queue, values = paxoskv.Queue(kv, "timed"), []
+    for _ in range(4):
+        async with queue.claim() as item:
+            values.append(item.value)
+    assert sorted(values) == [b"changed during its run", b"claimed", b"soon", b"waiting"]
+    assert [(item.value, "out of paper" in item.error) async for item in queue.parked()] == [(b"parked", True)]
+    scheduled = {key: schedule.due_s async for key, schedule in queue.scheduled()}
+    assert (scheduled.keys(), scheduled["some day"]) == ({"each year", "some day"}, SOME_DAY.timestamp())
 
 
 if __name__ == "__main__":

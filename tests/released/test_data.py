@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shutil
 import sqlite3
@@ -19,7 +20,8 @@ from paxoskv.node.state import checkpoint_schedule, checkpointer
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
 from tests.cluster.wire import plain_client
 from tests.nodes import running
-from tests.populated_store.filling import trim_journal
+from tests.populated_store import program
+from tests.populated_store.filling import FOLDERS, trim_journal
 from tests.populated_store.seeing import LIMITS, REPLIES, go_on, see
 from tests.released.contents import contents, recovered, retry
 from tests.released.history import versions
@@ -77,6 +79,17 @@ async def test_the_work_of_a_released_program_goes_on(config: NodeConfig, releas
     async with running(config):
         assert await see(endpoint, replies) == seen
         await go_on(endpoint)
+
+
+@pytest.mark.parametrize("folder", versions(since="0.17.0"), indirect=True)
+@pytest.mark.usefixtures("quick_logins")
+async def test_released_items_with_a_key_or_a_time_run(config: NodeConfig) -> None:
+    async with running(config):
+        await go_on(config.listen_client)
+        async with program.connect(config.listen_client, "ann") as kv, asyncio.timeout(program.PATIENCE_S):
+            for folder in FOLDERS:
+                with program.clock_at(hour=2):
+                    await program.finish_timed_work(kv.scoped(folder))
 
 
 @pytest.mark.parametrize("folder", versions(since="0.7.0"), indirect=True)

@@ -34,7 +34,7 @@ def result_today(function, *arguments):
     return json.loads(json.dumps(function(*arguments)))
 
 
-@pytest.fixture(params=versions("0.16.0"))
+@pytest.fixture(params=versions("0.17.0"))
 def surfaces(request: pytest.FixtureRequest) -> Surfaces:
     """What a released commit offered, and what today's code does."""
     released = record(request.param)
@@ -57,14 +57,14 @@ def test_every_command_flag_and_setting_is_there(surfaces: Surfaces) -> None:
     assert set(released["settings"]) - set(today["settings"]) == set()
 
 
-@pytest.mark.parametrize("version", versions("0.16.0"))
+@pytest.mark.parametrize("version", versions("0.17.0"))
 def test_every_fixture_is_there_and_every_error_has_its_exit_code(version):
     released, today = record(version), result_today(surface)
     assert set(released["fixtures"]) <= set(today["fixtures"])
     assert released["errors"] == {name: today["errors"].get(name) for name in released["errors"]}
 
 
-@pytest.mark.parametrize("version", versions("0.16.0"))
+@pytest.mark.parametrize("version", versions("0.17.0"))
 def test_every_call_has_its_exit_code_and_the_fields_of_its_document(version):
     for line, fields, fields_today in _repeated(documents, record(version)["documents"]):
         assert fields - fields_today == set(), line
@@ -72,7 +72,7 @@ def test_every_call_has_its_exit_code_and_the_fields_of_its_document(version):
 
 @pytest.mark.cluster
 @pytest.mark.parametrize(
-    ("version", "name"), [(version, name) for version in versions("0.16.0") for name in record(version)["sessions"]]
+    ("version", "name"), [(version, name) for version in versions("0.17.0") for name in record(version)["sessions"]]
 )
 def test_every_session_has_its_exit_codes_and_the_fields_of_its_documents(version, name):
     for line, fields, fields_today in _repeated(documents_of_session, record(version)["sessions"][name]):

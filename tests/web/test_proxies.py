@@ -54,7 +54,7 @@ async def behind(tmp_path: Path, ports: PortLease, monkeypatch: pytest.MonkeyPat
         }
 
 
-@pytest.mark.parametrize("release", [None, *versions(since="0.16.0")])
+@pytest.mark.parametrize("release", [None, *versions(since="0.17.0")])
 @pytest.mark.parametrize("proxy", PROXIES)
 async def test_all_of_the_page_works_behind_a_proxy(
     proxy: str, release: str | None, behind: dict[str, str], tmp_path: Path, ports: PortLease
