@@ -185,10 +185,11 @@ async def finish_work(kv: paxoskv.Store, has_versions: bool) -> None:
 async def finish_timed_work(kv: paxoskv.Store) -> None:
     """Run what `begin_timed_work` has left, an hour later and once the leases of the dead program are gone."""
     queue, values = paxoskv.Queue(kv, "timed"), []
-    for _ in range(4):
+    for _ in range(3):
         async with queue.claim() as item:
             values.append(item.value)
-    assert sorted(values) == [b"changed during its run", b"claimed", b"soon", b"waiting"]
+    assert sorted(values) == [b"changed during its run", b"soon", b"waiting"]
+    assert await queue.size() == 0
     assert [(item.value, "out of paper" in item.error) async for item in queue.parked()] == [(b"parked", True)]
     scheduled = {key: schedule.due_s async for key, schedule in queue.scheduled()}
     assert (scheduled.keys(), scheduled["some day"]) == ({"each year", "some day"}, SOME_DAY.timestamp())
