@@ -18,9 +18,13 @@ INSTALLED := .venv/.installed
 # The programs in .venv hold its absolute path, so it is made anew after the clone was moved or copied.
 MADE_IN := .venv/.made-in
 MOVED := $(shell test -s $(MADE_IN) && test "$$(cat $(MADE_IN))" != "$$(pwd -P)" && echo moved)
-# What to look for, the newest supported version first; `make setup PYTHON=/path/to/python` decides otherwise.
+# The Python that .venv is made with, if it is not to be searched for: `make setup PYTHON=/path/to/python`.
 PYTHON ?=
-PYTHONS := $(or $(PYTHON),python3.15 python3.14 python3.13 python3.12 python3.11 python3)
+NO_PYTHON = paxoskv needs Python 3.15 with its venv module, $(if $(PYTHON),which $(PYTHON) is not,but none was found). \
+Get it from python.org, or with `uv python install 3.15` or `pyenv install 3.15`, or name yours with PYTHON=/path/to/python
+# These two are evaluated only for an installation. Unlike a command that fails, `error` stops make with a single line.
+FOUND_PYTHON = $(or $(shell .ci/find-python $(if $(PYTHON),"$(PYTHON)",python3.15 python3)),$(error $(NO_PYTHON)))
+VENV_IS_USABLE = $(shell $(BIN)/python -c 'import sys, pip; sys.exit(sys.version_info < (3, 15))' 2>/dev/null && echo yes)
 # Of a new cluster: clients of node 1 connect to the port after it.
 BASE_PORT ?=
 # Parallel processes. By default two cores are kept busy, which takes four test processes: tests wait half of the time.
@@ -80,7 +84,7 @@ fix: $(INSTALLED)  ## repair what the linter can, and format
 	$(BIN)/ruff check --fix
 	$(BIN)/ruff format
 
-coverage: $(INSTALLED)  ## list the branches of Paxos, store, storage, backups and recipes that no test takes; quickest from 3.14 on
+coverage: $(INSTALLED)  ## list the branches of Paxos, store, storage, backups and recipes that no test takes
 	rm -rf build/coverage
 	$(BIN)/coverage run -m pytest $(PARALLEL)
 	$(BIN)/coverage combine --quiet
@@ -122,10 +126,7 @@ clean:  ## remove .venv and caches; never the data in ./.paxoskv
 # install(requirement, description). pip's output is cut down to one line for each package that it fetches.
 # The make of macOS ignores .SHELLFLAGS, so these commands do not depend on it.
 define install
-@$(BIN)/python -m pip --version >/dev/null 2>&1 || { \
-python="$$(.ci/find-python $(PYTHONS))" && \
-echo "Creating .venv with $$python" && \
-"$$python" -m venv --clear .venv; }
+$(if $(VENV_IS_USABLE),,@python="$(FOUND_PYTHON)" && echo "Creating .venv with $$python" && "$$python" -m venv --clear .venv)
 @pwd -P >$(MADE_IN)
 @echo "Installing $(2) into .venv"
 @$(BIN)/python -m pip install --quiet --disable-pip-version-check --upgrade pip 2>/dev/null || :  # installs faster

@@ -285,15 +285,21 @@ async def upgrade(
 
 @click.command()
 @click.option("--commit", default=PREVIOUS_RELEASE, show_default=True, help="The release to start from.")
+@click.option(
+    "--installed",
+    type=click.Path(exists=True, dir_okay=False, executable=True, resolve_path=True),
+    help="The `paxoskv` program of that release, in place of its commit. It may run on another Python.",
+)
 @click.option("--nodes", type=click.IntRange(3, 7), default=3, show_default=True)
 @click.option("--pause", "pause_s", type=click.FloatRange(0), default=2.0, help="Seconds after each restart.")
 @click.option("--round-trip-ms", type=click.FloatRange(0, 1_000), default=0.0, help="Between any two nodes.")
 @click.option("--tls/--no-tls", default=True, show_default=True, help="Whether all ports of the nodes use TLS.")
-def main(commit: str, nodes: int, pause_s: float, round_trip_ms: float, tls: bool) -> None:
+def main(commit: str, installed: str | None, nodes: int, pause_s: float, round_trip_ms: float, tls: bool) -> None:
     """Upgrade, downgrade and upgrade a cluster under load. Exit with 1 if anything is lost or ends early."""
     with tempfile.TemporaryDirectory(prefix="paxoskv-upgrade-") as directory:
         root = Path(directory)
-        done = asyncio.run(upgrade(root, checked_out(commit, root / "released"), nodes, pause_s, round_trip_ms, tls))
+        previous = (installed,) if installed else checked_out(commit, root / "released")
+        done = asyncio.run(upgrade(root, previous, nodes, pause_s, round_trip_ms, tls))
     click.echo(json.dumps(done))
 
 

@@ -63,14 +63,13 @@ def test_the_constraints_name_exact_versions_and_nothing_else() -> None:
 
 @pytest.mark.parametrize("system", ["linux x86_64", "darwin x86_64", "darwin arm64"])
 def test_the_constraints_name_one_version_of_each_package_on_each_system(system: str) -> None:
-    """A package has two lines if its newest version lacks a wheel for some Macs, or needs a newer Python."""
+    """A package has two lines if its newest version lacks a wheel for some Macs."""
     lines = (ROOT / ".ci" / "constraints.txt").read_text(encoding="utf-8").splitlines()
     pins = [Requirement(line.partition("#")[0]) for line in lines]
     platform, machine = system.split()
-    for python in ("3.11", "3.15"):
-        there = {"sys_platform": platform, "platform_machine": machine, "python_version": python}
-        chosen = [pin.name for pin in pins if pin.marker is None or pin.marker.evaluate(there)]
-        assert sorted(chosen) == sorted({pin.name for pin in pins})
+    there = {"sys_platform": platform, "platform_machine": machine}
+    chosen = [pin.name for pin in pins if pin.marker is None or pin.marker.evaluate(there)]
+    assert sorted(chosen) == sorted({pin.name for pin in pins})
 
 
 def test_two_leases_never_hold_the_same_port() -> None:

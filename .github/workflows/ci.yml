@@ -28,9 +28,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: |
-            3.11
-            3.15
+          python-version: "3.15"
       - uses: mamba-org/setup-micromamba@v3  # it fetches another build of SQLite
         with:
           init-shell: none
@@ -45,12 +43,7 @@ jobs:
     if: github.event_name != 'schedule'
     runs-on: macos-15
     timeout-minutes: 30
-    strategy:
-      fail-fast: false
-      matrix:
-        python: ["3.11", "3.15"]
     env:
-      PYTHON: python${{ matrix.python }}
       PIP_ONLY_BINARY: ":all:"  # the runner has a compiler, but a developer's Mac must not need one
     steps:
       - uses: actions/checkout@v5
@@ -59,7 +52,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version: "3.15"
       - run: .ci/try-readme
       - run: make test
 

@@ -8,7 +8,7 @@ VERSION_NUMBER = "the version number"
 """Stands for paxoskv/version.py if nothing else in that file has changed."""
 
 _SHORT_TESTS = frozenset({"readme", "tests"})
-_PYTEST = _SHORT_TESTS | {"long", "root", "crowd", "hosts", "hosts-oldest", "windows", "previous"}
+_PYTEST = _SHORT_TESTS | {"long", "root", "crowd", "hosts", "windows", "previous"}
 _MANUAL = _SHORT_TESTS | {"lint", "long", "windows"}
 _TESTS_OF_SIMULATOR = _SHORT_TESTS | {"lint", "long", "mutants"}
 _SIMULATOR = _TESTS_OF_SIMULATOR | {"seeds", "slowness", "overload", "deploys", "progress", "fuzz", "previous"}
@@ -16,8 +16,8 @@ _SIMULATOR = _TESTS_OF_SIMULATOR | {"seeds", "slowness", "overload", "deploys", 
 _READERS = {
     VERSION_NUMBER: _MANUAL | {"upgrade", "previous"},
     "docs/proof.md": {"lint"},
-    "docs/example/*": _MANUAL | {"hosts", "hosts-oldest"},
-    "docs/frameworks.md": _MANUAL | {"hosts", "hosts-oldest"},
+    "docs/example/*": _MANUAL | {"hosts"},
+    "docs/frameworks.md": _MANUAL | {"hosts"},
     "docs/*": _MANUAL | {"root"},
     "README.md": _MANUAL,
     "CHANGELOG.md": _MANUAL,

@@ -117,12 +117,6 @@ STEPS = {
         f"{_VERIFY} --seconds 30 --nodes 5 && {_VERIFY} --seconds 60 --recipes",
     ),
     "hosts": Step("waiting", "The tests inside real servers", f"{_AS_USER} python {_PYTEST} tests/hosts"),
-    "hosts-oldest": Step(
-        "waiting",
-        "Real servers on the oldest Python",
-        f".ci/set-up-oldest -e '.[dev]' && {_AS_USER} .venv/oldest/bin/python {_PYTEST} tests/hosts SIZE",
-        sample="-m 'not long'",
-    ),
     "etcd": Step(
         "waiting",
         "The suites of `make etcd`",
