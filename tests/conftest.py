@@ -105,7 +105,7 @@ def session_mark() -> Iterator[str]:
         yield mark
     if nursery := sys.modules.get("tests.cluster.fork_server"):
         nursery.close()
-    elif tracking := sys.modules.get("multiprocessing.resource_tracker"):  # Python 3.14 starts it even for a ThreadPool
+    elif tracking := sys.modules.get("multiprocessing.resource_tracker"):  # Python starts it even for a ThreadPool
         tracking._resource_tracker._stop()
     leftovers = after_grace(mark)
     for pid in leftovers:

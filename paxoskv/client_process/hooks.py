@@ -3,8 +3,8 @@
 A client lives in a process that it does not control. The application or its web server may fork, patch the threads with
 gevent, or exit at any time, and seldom closes the client first. Without help, a forked child would read its parent's
 answers and run its parent's jobs a second time. An exit would cut off running jobs, and leave locks held until their
-leases expire. Python's public hooks run too early or too late for some of this, and uWSGI and the forked children of
-`multiprocessing` skip some of them. That is why this module uses private names of Python, uWSGI and gevent.
+leases expire. Python's public hooks run too early or too late for some of this, and uWSGI skips some of them. That
+is why this module uses private names of Python, uWSGI and gevent.
 
 A table in `docs/rare-cases.md` lists everything that is added, and when. Keep that list complete.
 """
@@ -250,9 +250,8 @@ def before_pools_close(function: Hook) -> None:
 
 def before_exit_handlers(function: Hook) -> None:
     """Call `function` before the exit handlers that exist by now."""
-    if not _at_exit_of_child(function, priority=100):  # The pools of `multiprocessing` close with priority 15.
-        atexit.unregister(function)
-        atexit.register(function)
+    atexit.unregister(function)
+    atexit.register(function)
 
 
 def after_exit_handlers(function: Hook) -> None:
@@ -261,8 +260,7 @@ def after_exit_handlers(function: Hook) -> None:
     Handlers run in reverse order of registration, so a handler of ours would run before the program's earlier ones.
     But `atexit` releases the arguments of its handlers only after it has called them all.
     """
-    if not _at_exit_of_child(function, priority=0):
-        atexit.register(id, _WhenReleased(function))
+    atexit.register(id, _WhenReleased(function))
 
 
 class _WhenReleased:
@@ -273,12 +271,3 @@ class _WhenReleased:
 
     def __del__(self) -> None:
         self._function()
-
-
-def _at_exit_of_child(function: Hook, priority: int) -> bool:
-    """Register `function` and return True if `multiprocessing` has forked this process, which skips exit handlers."""
-    module = sys.modules.get("multiprocessing")
-    if module is None or module.parent_process() is None or module.get_start_method(allow_none=True) == "spawn":
-        return False
-    module.util.Finalize(None, function, exitpriority=priority)  # It is undocumented, but such a child runs no other.
-    return True

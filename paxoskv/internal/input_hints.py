@@ -7,6 +7,7 @@ import re
 import unicodedata
 from collections import Counter
 from typing import Any
+lazy from tomllib import TOMLDecodeError
 
 TYPOGRAPHIC_QUOTES = "“”„‟‘‚‛«»"
 """The characters that editors substitute for " and '. The character ’ is omitted, because it is usually an apostrophe.
@@ -30,18 +31,17 @@ def quotes_hint(text: str) -> str:
 
 def json_hint(error: json.JSONDecodeError) -> str:
     """Return a hint for what people and chat programs commonly add to JSON, or "" for any other error."""
-    before, rest = error.doc[: error.pos].rstrip(), error.doc[error.pos : error.pos + 100]
+    rest = error.doc[error.pos : error.pos + 100]
     if rest.startswith(("#", "//", "/*")):
         return "; JSON has no comments"
-    if re.match(r",\s*[]}]", before[-1:] + rest) or re.match(r",\s*[]}]", rest):  # Pythons differ in the position
+    if re.match(r",\s*[]}]", rest):
         return "; remove the comma before the closing bracket"
     return _stray_hint(rest) or quotes_hint(error.doc)
 
 
 def toml_hint(error: Exception, text: str) -> str:
     """Return a hint for what word processors and web pages put into TOML, or "" for any other error."""
-    place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))  # Only Python 3.14 and later have attributes.
-    rest = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :] if place else ""
+    rest = error.doc[error.pos :] if isinstance(error, TOMLDecodeError) else ""
     return _stray_hint(rest) or quotes_hint(text)
 
 

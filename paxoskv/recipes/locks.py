@@ -30,8 +30,8 @@ SELF_WAIT_S = 5.0
 """A caller that has waited this long behind a place that may be its own gets a warning."""
 
 _RELEASE_IN_BLOCK = (
-    "release it inside its block. Let the block end, or let the owner call `release` without `asyncio.shield` or"
-    " `asyncio.wait_for`, which can start another task"
+    "release it inside its block. Let the block end, or let the owner call `release` without `asyncio.shield`,"
+    " which starts another task"
 )
 
 

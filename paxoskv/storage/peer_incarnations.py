@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from itertools import chain
+from itertools import batched, chain
 
 from paxoskv.storage.records import (
     DROP_PEER,
@@ -52,6 +52,5 @@ class PeerTable:
 
     async def _write(self, peers: Mapping[int, PeerRecord]) -> None:
         rows = [encode_peer(self._seal, node, peer) for node, peer in peers.items()]
-        for begin in range(0, len(rows), self._rows_max):
-            piece = rows[begin : begin + self._rows_max]
+        for piece in batched(rows, self._rows_max, strict=False):
             await self._connection.query(insert_rows("peers", PEER_COLUMNS, len(piece)), [*chain.from_iterable(piece)])

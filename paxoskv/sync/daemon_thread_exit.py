@@ -11,9 +11,9 @@ A holder that polls gets the answer to a request that it began before the exit, 
 The exit does not wait for one that is in its own code or waits for news, and any new call parks it untold. It would
 otherwise go on working after the program's exit handlers, and might undo them.
 
-Python normally stops all daemon threads right after the closing. A forked child of `multiprocessing` goes on: it runs
-its remaining finalizers, and in Python 3.11 it joins its threads and pools. Any of those may wait for a parked thread.
-So if a thread can still run `OVERDUE_S` after the closing, its call ends as after an explicit `close`.
+Python normally stops all daemon threads right after the closing. But a host that runs the exit handlers itself may go
+on, and may then wait for a parked thread. So if a thread can still run `OVERDUE_S` after the closing, its call ends as
+after an explicit `close`.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ _READ_BYTES = 1 << 16
 BOMB = b"\x91" * 1_000
 """An array in an array in an array, never closed."""
 NESTED = b"\x91" * 1_015 + b"\x01"
-"""The same, whole: more than Python 3.11 can print."""
+"""The same, whole: more than Python can print."""
 GREEDY = b"\xdd\x00\x01\x00\x00" * 500
 """The same, each claiming 65,536 items."""
 EXTENSION = b"\x92\x01\xc7\x03\x05abc"

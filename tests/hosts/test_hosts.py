@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.linux]
 HERE = Path(__file__).parent
 PLACES = ["view", "job", "stopping job"]
 TRACEBACK = re.compile(r"Traceback.*\n(?!.*(eventlet/patcher|gevent/threading|gevent/monkey))")
-"""eventlet prints one of its own when it patches, and gevent at a fork during the exit of Python 3.14."""
+"""eventlet prints one of its own when it patches, and gevent at a fork during the exit."""
 URLS = """
 from django import http, urls
 from shop.jobs import view

@@ -21,9 +21,9 @@ def test_a_file_needs_no_temporary_directory(tmp_path, monkeypatch, is_condas_py
         assert not os.get_inheritable(int(path.name))
 
 
-def test_a_python_without_any_way_to_the_call_uses_a_private_file(monkeypatch):
+def test_a_python_without_any_way_to_the_call_uses_a_private_folder(monkeypatch):
     monkeypatch.delattr(os, "memfd_create", raising=False)
     monkeypatch.setitem(sys.modules, "ctypes", None)
     with file_with(b"key") as path:
-        assert (path.read_bytes(), path.stat().st_mode & 0o777) == (b"key", 0o600)
+        assert (path.read_bytes(), path.parent.stat().st_mode & 0o777) == (b"key", 0o700)
     assert not path.exists()

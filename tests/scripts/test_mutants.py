@@ -73,7 +73,7 @@ def test_mutants_fit_the_code_and_use_no_undefined_name(tmp_path: Path) -> None:
         except (DoesNotApply, SyntaxError) as error:
             unfit.append(f"{mutant.name}: {error}")
     assert unfit == []
-    options = ["--isolated", "--no-cache", "--target-version=py311", "--select=F821", "--output-format=concise"]
+    options = ["--isolated", "--no-cache", "--target-version=py315", "--select=F821", "--output-format=concise"]
     found = subprocess.run([sys.executable, "-m", "ruff", "check", *options, tmp_path], capture_output=True, text=True)
     assert found.returncode == 0, found.stdout + found.stderr
 

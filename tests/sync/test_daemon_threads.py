@@ -162,30 +162,14 @@ def test_an_explicit_close_raises_in_a_daemon_thread(node, ending):
 
 
 def test_the_exit_wakes_a_thread_that_python_has_yet_to_join(node):
-    """A forked worker of `multiprocessing` has this order in Python 3.11."""
+    """A host that runs the exit handlers itself may have this order."""
     ending = "main(daemon=False); atexit._run_exitfuncs()"
     assert run(node, FOLLOWING + ending) == (0, "woken\nfollow has ended\n", "")
 
 
-FORKING = """
-import multiprocessing.util
-parking.OVERDUE_S = 0.01
-
-def work():
-    # Finalizers run in reverse order, so this one runs after the client's.
-    multiprocessing.util.Finalize(None, lambda: thread.join(), exitpriority=0)
-    main()
-
-child = multiprocessing.get_context("fork").Process(target=work)
-child.start()
-child.join(60)
-child.kill()
-sys.exit(child.exitcode != 0)
-"""
-
-
-def test_a_child_that_waits_for_its_daemon_thread_after_the_closing_ends(node):
-    assert run(node, FOLLOWING + FORKING) == (0, "woken\nfollow has ended\n", "")
+def test_a_host_that_waits_for_a_daemon_thread_after_the_closing_ends(node):
+    ending = "parking.OVERDUE_S = 0.01; main(); atexit._run_exitfuncs(); thread.join()"
+    assert run(node, FOLLOWING + ending) == (0, "woken\nfollow has ended\n", "")
 
 
 LEADING = """

@@ -48,12 +48,12 @@ def run(node, program, prelude=PRELUDE):
     return done.stdout.splitlines(), done.stderr
 
 
-def test_a_loop_that_cannot_start_fails_the_call_and_names_the_remedy_for_mod_wsgi(node):
+def test_a_loop_that_cannot_start_fails_the_call(node):
     program = """
         class Confused(process_hooks.GuestLoop):
             def __init__(self):
                 super().__init__()
-                asyncio._set_running_loop(self)  # Python 3.11 finds that of another sub-interpreter.
+                asyncio._set_running_loop(self)
 
         process_hooks.GuestLoop, usual = Confused, process_hooks.GuestLoop
         print(error_of(lambda: kv.put("a", "b")))
@@ -62,7 +62,6 @@ def test_a_loop_that_cannot_start_fails_the_call_and_names_the_remedy_for_mod_ws
     """
     (failure, later), log = run(node, program)
     assert failure.startswith("RuntimeError: the client cannot start its loop")
-    assert failure.endswith("WSGIApplicationGroup %{GLOBAL}")
     assert (later, log) == ("None", "")
 
 
@@ -78,7 +77,7 @@ def test_a_first_call_while_python_shuts_down_fails(node):
         sync.node_status  # Nothing can be imported later.
         late = Late()
     """
-    assert run(node, program)[0] == ["no thread can start, because Python is shutting down"]
+    assert run(node, program)[0] == ["can't create new thread at interpreter shutdown"]
 
 
 def test_a_call_fails_if_gevent_cannot_give_the_thread_a_hub(node):

@@ -38,7 +38,7 @@ asyncio.run(main())
 OWN_LOOP = ASYNCIO.replace("asyncio.run(main())", "asyncio.new_event_loop().run_until_complete(main())")
 
 UNENDED = ["-W", "ignore:coroutine method 'aclose':RuntimeWarning"]
-"""From Python 3.13 on, asyncio itself tells that a loop was left without `shutdown_asyncgens`."""
+"""asyncio itself tells that a loop was left without `shutdown_asyncgens`."""
 
 
 @pytest.mark.parametrize(

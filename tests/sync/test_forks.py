@@ -42,7 +42,7 @@ with sync.connect(sys.argv[1]) as kv:
     lock.acquire()
     lost = lock.lost
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads, from Python 3.12 on
+        warnings.simplefilter("ignore", DeprecationWarning)  # of a fork beside threads
         pid = os.fork()
     if pid == 0:
         child()

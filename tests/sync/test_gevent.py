@@ -121,7 +121,7 @@ EVENTLET = "import eventlet; eventlet.monkey_patch(); in_greenlet = lambda work:
 
 @pytest.mark.parametrize(("module", "start"), [("gevent", GEVENT), ("eventlet", EVENTLET)], ids=["gevent", "eventlet"])
 def test_locks_outlive_their_greenlets_and_do_not_pass_to_a_refused_caller(node, module, start):
-    """On Python 3.14, asking whether the thread of an ended greenlet is alive raises an error."""
+    """Asking whether the thread of an ended greenlet is alive raises an error."""
     if find_spec(module) is None:
         pytest.skip(f"{module} is not installed")
     command = [sys.executable, "-W", "ignore", "-c", start + ENDED_GREENLET, node.endpoint]

@@ -54,10 +54,7 @@ with paxoskv.sync.connect(sys.argv[1], timeout_s=60):
     use()
 """
 GLOBAL_CHANGES = """
-import asyncio, socket, time
-if sys.version_info < (3, 14):  # nest_asyncio makes these replacements, which break asyncio itself on later Pythons.
-    asyncio.Task = asyncio.tasks.Task = asyncio.tasks._PyTask
-    asyncio.Future = asyncio.futures.Future = asyncio.futures._PyFuture
+import socket, time
 time.time = lambda: 2e9  # time-machine stops the wall clock.
 socket.setdefaulttimeout(0.001)
 use()

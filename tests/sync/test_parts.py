@@ -312,7 +312,7 @@ def test_nothing_is_left_of_what_was_used(node: FakeNode, fakes: LoopThread) -> 
 
 @pytest.mark.parametrize("face", [sync.Client, sync.Lock, sync.Queue])
 def test_the_methods_of_a_mocked_face_are_no_coroutines(face: type) -> None:
-    """Python 3.12 and later look for the function that a method wraps, and ours wrap those of asyncio objects."""
+    """Python looks for the function that a method wraps, and ours wrap those of asyncio objects."""
     mock = MagicMock(spec=face)
     names = [name for name in dir(face) if not name.startswith("_")]
     assert len(names) > 2

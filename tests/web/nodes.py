@@ -66,7 +66,7 @@ async def plain_connection(
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Open a connection that lasts as long as the stack."""
     reader, writer = await asyncio.open_connection(*parse_address(address), ssl=ssl)
-    stack.callback(_abort, writer)  # it keeps the writer: newer Pythons close the connection of an unreferenced one
+    stack.callback(_abort, writer)  # it keeps the writer: Python closes the connection of an unreferenced one
     return reader, writer
 
 

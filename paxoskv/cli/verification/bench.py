@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, replace
+from itertools import batched
 from typing import Any
 
 import click
@@ -180,8 +181,8 @@ async def _leftovers(kv: Client, clean: bool) -> dict[str, int]:
     keys = [entry.key async for entry in kv.scan(PREFIX, keys_only=True) if ANY_KEY.fullmatch(entry.key)]
     if not clean:
         return {"keys_left": len(keys), "keys_deleted": 0}
-    for first in range(0, len(keys), DELETES_PER_TXN):
-        await kv.txn(then=[ops.delete(key) for key in keys[first : first + DELETES_PER_TXN]])
+    for part in batched(keys, DELETES_PER_TXN, strict=False):
+        await kv.txn(then=[ops.delete(key) for key in part])
     return {"keys_left": 0, "keys_deleted": len(keys)}
 
 

@@ -58,7 +58,7 @@ def test_a_connection_ends_with_its_certificate_or_with_the_authority(
         async def connect() -> asyncio.StreamReader:
             before = len(tracked)
             reader, writer = await asyncio.open_connection(*sock.getsockname(), ssl=client)
-            writers.append(writer)  # newer Pythons close the connection of an unreferenced writer
+            writers.append(writer)  # Python closes the connection of an unreferenced writer
             await eventually(lambda: len(tracked) > before, what="a connection that is looked after")
             return reader
 

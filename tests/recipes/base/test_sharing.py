@@ -150,7 +150,7 @@ async def test_a_subtask_cannot_skip_acquire_or_end_the_block_of_its_task(kv: ai
 async def test_a_party_that_enters_through_another_task_can_leave_each_round(kv: aio.Client) -> None:
     barrier = aio.Barrier(kv, "name", 1)
     for _ in range(3):
-        await asyncio.create_task(barrier.enter())  # as `asyncio.wait_for` does before Python 3.12
+        await asyncio.create_task(barrier.enter())
         await barrier.leave()
 
 

@@ -83,7 +83,7 @@ def test_a_life_does_not_depend_on_the_order_of_sets() -> None:
 
 @pytest.mark.usefixtures("short_lives")
 def test_a_run_closes_the_databases_of_its_disks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that is left to the garbage collector is a ResourceWarning from Python 3.13 on."""
+    """One that is left to the garbage collector is a ResourceWarning."""
     opened: list[sqlite3.Connection] = []
 
     def connect(*args: Any, **options: Any) -> sqlite3.Connection:
