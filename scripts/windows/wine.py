@@ -8,16 +8,17 @@ import sys
 import tomllib
 from pathlib import Path
 
+import click
 from packaging.requirements import Requirement
 
 from scripts.etcd.tools import Missing, output, program
+from scripts.windows import older_python
 
 ROOT = Path(__file__).parents[2]
 PYTHON_VARIABLE = "PAXOSKV_WINDOWS_PYTHON"
 """It names the program that starts the Windows Python."""
-VERSION = "3.12"
 
-_WINDOWS = {"sys_platform": "win32", "platform_system": "Windows", "os_name": "nt", "python_version": VERSION}
+_WINDOWS = {"sys_platform": "win32", "platform_system": "Windows", "os_name": "nt"}
 
 
 def set_up(folder: Path) -> Path:
@@ -28,10 +29,10 @@ def set_up(folder: Path) -> Path:
             raise Missing("micromamba is not in the PATH: install it, because it fetches the Windows Python")
         shutil.rmtree(folder, ignore_errors=True)
         folder.mkdir(parents=True)
-        source = "--channel", "conda-forge", "--platform", "win-64", f"python={VERSION}"
+        source = "--channel", "conda-forge", "--platform", "win-64", "python"  # the newest
         output("micromamba", "create", "--quiet", "--yes", "--prefix", home, *source, CONDA_OVERRIDE_WIN="10")
         output(wine, "winecfg", "-v", "win10", **_variables(folder))
-    _install(home / "Lib" / "site-packages")
+    _install(home)
     start = ["env", *(f"{name}={value}" for name, value in _variables(folder).items()), wine, str(home / "python.exe")]
     launcher.write_text(f'#!/bin/sh\nexec {shlex.join(start)} "$@"\n', encoding="utf-8")
     launcher.chmod(0o755)
@@ -46,12 +47,18 @@ def requirements() -> list[str]:
     return [*chosen, "colorama"]  # click and pytest need it, under such a marker.
 
 
-def _install(packages: Path) -> None:
+def _install(home: Path) -> None:
+    packages = home / "Lib" / "site-packages"
+    [record] = (home / "conda-meta").glob("python-3.*.json")
+    minor = int(record.name.split(".")[1])
     shutil.rmtree(packages, ignore_errors=True)
     pip = sys.executable, "-m", "pip", "install", "--no-compile", f"--target={packages}"
-    wheels = "--platform=win_amd64", f"--python-version={VERSION}", "--only-binary=:all:"
+    wheels = "--platform=win_amd64", f"--python-version=3.{minor}", "--only-binary=:all:"
     output(*pip, *wheels, f"--constraint={ROOT / '.ci' / 'constraints.txt'}", *requirements())
     output(*pip, "--no-deps", ROOT)
+    if minor < older_python.REQUIRED_MINOR:
+        older_python.adapt(packages)
+        click.echo(f"== NOT RUN: Python 3.15 for Windows, which conda-forge lacks; 3.{minor} runs an adapted copy")
 
 
 def _variables(folder: Path) -> dict[str, str]:

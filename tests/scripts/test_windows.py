@@ -1,12 +1,14 @@
 """The script that sets up a Windows Python, with stand-ins for the programs that it calls."""
 
+import ast
+import shutil
 import subprocess
 import sys
 
 import pytest
 from click.testing import CliRunner
 
-from scripts.windows import __main__ as script, wine
+from scripts.windows import __main__ as script, older_python, wine
 
 
 @pytest.fixture
@@ -41,9 +43,17 @@ def test_a_missing_program_fails_the_tour(programs, present, missing):
 def test_the_launcher_keeps_paths_and_arguments_with_spaces(programs, monkeypatch):
     add(programs, "micromamba")
     add(programs, "wine", 'printf "%s|" "$WINEPREFIX" "$@"')
-    monkeypatch.setattr(wine, "_install", lambda packages: None)
+    monkeypatch.setattr(wine, "_install", lambda home: None)
     out = subprocess.check_output([wine.set_up(script.BUILD), "-c", "a b"], text=True, env={"PATH": "/usr/bin:/bin"})
     assert out == f"{script.BUILD}/prefix|{script.BUILD}/python/python.exe|-c|a b|"
+
+
+def test_the_adapted_copy_has_the_syntax_of_the_older_python(tmp_path):
+    shutil.copytree(wine.ROOT / "paxoskv", tmp_path / "paxoskv", ignore=shutil.ignore_patterns("__pycache__"))
+    older_python.adapt(tmp_path)
+    for path in tmp_path.rglob("*.py"):
+        tree = ast.parse(path.read_bytes(), path, feature_version=(3, older_python.REQUIRED_MINOR - 1))
+        assert not any(getattr(node, "is_lazy", False) for node in tree.body), path
 
 
 def test_a_python_of_this_system_fails_the_tour():
