@@ -1,12 +1,10 @@
-"""The asyncio API: the names of `client` and `recipes` that `paxoskv` exports, and that `sync` wraps."""
+"""The asyncio API: the names of `client` and `recipes` that `paxoskv` exports, and that `sync` wraps.
 
-# `__all__` lists the names. Type checkers find them through `import *`, and programs through `__getattr__`.
-# ruff: noqa: F403, F405
+Each recipe is imported when a program first names it. A coroutine function must not be lazy, because `mock.patch` would
+then replace it with a mock that cannot be awaited.
+"""
 
 from __future__ import annotations
-
-from importlib import import_module
-from typing import TYPE_CHECKING, Any
 
 from paxoskv.client import ops
 from paxoskv.client.calls.base import Consistency
@@ -46,20 +44,28 @@ from paxoskv.client.transport.tls import tls_context
 from paxoskv.client.transport.watch_events import Batch, Event
 from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, TypedTransaction, TypedWatch
 from paxoskv.client.watch import Watch
-
-if TYPE_CHECKING:
-    from paxoskv.recipes import *
-else:  # a type checker would accept every name
-
-    def __getattr__(name: str) -> Any:
-        """Import the recipes on first use. Most commands and programs need none."""
-        if name not in __all__:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(import_module("paxoskv.recipes"), name)
-
-    def __dir__() -> list[str]:
-        return sorted({*globals(), *__all__})
-
+lazy from paxoskv.recipes import (
+    Barrier,
+    Cache,
+    Claim,
+    Contender,
+    Counter,
+    Election,
+    Hit,
+    Item,
+    JobRun,
+    Lock,
+    Partitioner,
+    PeriodicJob,
+    Queue,
+    RateLimiter,
+    Registration,
+    RWLock,
+    Schedule,
+    Scheduler,
+    Semaphore,
+    Settings,
+)
 
 __all__ = [
     "JSON",

@@ -17,21 +17,21 @@ with `election_retry`, `barrier` with `barrier_party`, `counter`, `cache`, `sett
 
 from __future__ import annotations
 
-from paxoskv.kv.recipe_keys.job_runs import JobRun
-from paxoskv.recipes.barrier import Barrier
-from paxoskv.recipes.cache import Cache
-from paxoskv.recipes.counter import Counter
-from paxoskv.recipes.election import Election
-from paxoskv.recipes.jobs.periodic_job import PeriodicJob
-from paxoskv.recipes.jobs.scheduler import Scheduler
-from paxoskv.recipes.locks import Contender, Lock, RWLock, Semaphore
-from paxoskv.recipes.partitioner import Partitioner
-from paxoskv.recipes.queue.items import Item
-from paxoskv.recipes.queue.queue import Claim, Queue
-from paxoskv.recipes.queue.schedules import Schedule
-from paxoskv.recipes.rate_limiter import Hit, RateLimiter
-from paxoskv.recipes.registration import Registration
-from paxoskv.recipes.settings import Settings
+lazy from paxoskv.kv.recipe_keys.job_runs import JobRun
+lazy from paxoskv.recipes.barrier import Barrier
+lazy from paxoskv.recipes.cache import Cache
+lazy from paxoskv.recipes.counter import Counter
+lazy from paxoskv.recipes.election import Election
+lazy from paxoskv.recipes.jobs.periodic_job import PeriodicJob
+lazy from paxoskv.recipes.jobs.scheduler import Scheduler
+lazy from paxoskv.recipes.locks import Contender, Lock, RWLock, Semaphore
+lazy from paxoskv.recipes.partitioner import Partitioner
+lazy from paxoskv.recipes.queue.items import Item
+lazy from paxoskv.recipes.queue.queue import Claim, Queue
+lazy from paxoskv.recipes.queue.schedules import Schedule
+lazy from paxoskv.recipes.rate_limiter import Hit, RateLimiter
+lazy from paxoskv.recipes.registration import Registration
+lazy from paxoskv.recipes.settings import Settings
 
 __all__ = [
     "Barrier",

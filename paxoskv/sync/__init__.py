@@ -27,10 +27,11 @@ client with its own node), `scheduler` and `queue` with `job_threads` and `work_
 from __future__ import annotations
 
 from paxoskv.sync.client import Client, close_all, connect, node_status
-from paxoskv.sync.embedded import EmbeddedClient, serve
-from paxoskv.sync.mirrors import Cache, Settings
-from paxoskv.sync.queue import Claim, Queue
-from paxoskv.sync.recipes import (
+from paxoskv.sync.store import Lease, Lost, Store, Transaction, TypedStore, TypedTransaction, TypedWatch, Watch
+lazy from paxoskv.sync.embedded import EmbeddedClient, serve
+lazy from paxoskv.sync.mirrors import Cache, Settings
+lazy from paxoskv.sync.queue import Claim, Queue
+lazy from paxoskv.sync.recipes import (
     Barrier,
     Counter,
     Election,
@@ -42,8 +43,7 @@ from paxoskv.sync.recipes import (
     RWLock,
     Semaphore,
 )
-from paxoskv.sync.scheduler import Scheduler
-from paxoskv.sync.store import Lease, Lost, Store, Transaction, TypedStore, TypedTransaction, TypedWatch, Watch
+lazy from paxoskv.sync.scheduler import Scheduler
 
 __all__ = [
     "Barrier",

@@ -24,6 +24,8 @@ from paxoskv.node.runtime.exits import QUARANTINED, NodeFailure, as_failure
 from paxoskv.node.settings import Setting
 from paxoskv.storage.data_directory import directory_id
 from paxoskv.storage.errors import StorageError
+lazy from paxoskv.web import http_port
+lazy from paxoskv.web.health_while_joining import waiting_port
 
 if TYPE_CHECKING:
     from paxoskv.node.server import ExtraPort
@@ -144,8 +146,6 @@ def _as_failures() -> Iterator[None]:
 @asynccontextmanager
 async def _waiting(values: Mapping[str, Any]) -> AsyncIterator[None]:
     """Check that the node could start, and answer probes on its HTTP port while it waits to join."""
-    from paxoskv.web.health_while_joining import waiting_port
-
     await check_settings(values)
     async with waiting_port(values):
         await wait_for_certificates(values, print_message)
@@ -156,8 +156,6 @@ def _extra_ports(config: NodeConfig) -> list[ExtraPort]:
     """Return the node's additional ports. The HTTP code is imported only if that port is enabled."""
     if config.http_address is None:
         return [announced]
-    from paxoskv.web import http_port
-
     return [http_port, announced]
 
 

@@ -11,6 +11,8 @@ import click
 from paxoskv.cli.common.output import print_message
 from paxoskv.client_config.access import SECRET_VARIABLE
 from paxoskv.net.addresses import may_hold_password
+lazy from paxoskv.node.config import settings
+lazy from paxoskv.storage.startup_checks import JOURNAL_NAME
 
 _PREFIX = "PAXOSKV_"
 _TOLD = (f"{_PREFIX}LOCK_", f"{_PREFIX}WATCH_")
@@ -59,15 +61,11 @@ def _problems(environ: Mapping[str, str]) -> Iterator[str]:
 
 def _ignores_space(name: str) -> bool:
     """Whether white space around the value never counted: in numbers, and lists of nodes."""
-    from paxoskv.node.config import settings  # which few commands need
-
     kinds = {setting.variable: setting.kind for setting in settings().values()}
     return name == f"{_PREFIX}ENDPOINTS" or kinds.get(name) in (int, float, dict)
 
 
 def _has_run(directory: os.PathLike[str] | str) -> bool:
-    from paxoskv.storage.startup_checks import JOURNAL_NAME  # which few commands need
-
     return os.path.exists(os.path.join(directory, JOURNAL_NAME))
 
 

@@ -39,6 +39,7 @@ from paxoskv.cli.common.output import (
     print_result,
 )
 from paxoskv.kv.operations import NUMBER_MAX
+lazy from paxoskv.cli.data.wait_for_key import wait_for_key
 
 _ttl = click.option("--ttl", "ttl_s", type=Seconds(min=0, min_open=True), help="Time to live of KEY.")
 
@@ -165,8 +166,6 @@ async def _get(kv: Client, key: bytes, options: Mapping[str, Any], wait_s: float
     it. When the time is up, the key is read once more.
     """
     if wait_s:
-        from paxoskv.cli.data.wait_for_key import wait_for_key  # imported late, so that a plain `get` starts faster
-
         with suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 return await wait_for_key(kv, key, options)

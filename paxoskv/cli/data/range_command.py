@@ -9,6 +9,7 @@ from contextlib import closing
 from itertools import islice
 from operator import attrgetter
 from typing import Any, NoReturn
+lazy import sqlite3
 
 import click
 from msgpack import unpackb
@@ -155,7 +156,6 @@ def _sort_on_disk(
     client: ClientOptions, listing: _Listing, by: Order, descending: bool, limit: int, **which: Any
 ) -> None:
     """Print any number of entries. SQLite sorts them in temporary files, once they outgrow a few megabytes."""
-    import sqlite3
 
     async def fetch(kv: Client) -> CountOfKeys:
         count = await kv.count(**{**which, "created": (0, 0), "modified": (0, 0)})
