@@ -17,7 +17,7 @@ from paxoskv.client.store import Store
 from paxoskv.client.tracing.decorators import Subject, traced
 from paxoskv.client_process.caller_identity import Holder, acting_holder, noting_caller
 from paxoskv.client_process.safe_logging import Log
-from paxoskv.errors import BadRequest, BrokenBarrier, Compacted, LeaseLost
+from paxoskv.errors import BadRequest, BrokenBarrier, ClientClosed, Compacted, LeaseLost
 from paxoskv.kv.recipe_keys.wait_queues import split
 from paxoskv.recipes.barrier_party import MUST_FINISH, FinishingParty
 from paxoskv.recipes.base.acquisitions_by_caller import Holders
@@ -122,7 +122,7 @@ class Barrier:
         if place is not None:
             await self._holders.remove(place).leave(GIVE_UP_S)
         if error is None:
-            raise RuntimeError(f"the client is closed, so {self._what} cannot wait for the other parties to leave")
+            raise ClientClosed(f"the client is closed, so {self._what} cannot wait for the other parties to leave")
 
     @noting_caller
     def enter(self, timeout_s: float | None = None) -> Coroutine[Any, Any, None]:
@@ -255,8 +255,8 @@ class Barrier:
         if expected < len(members) and not self._has_warned:
             self._has_warned = True
             message = (
-                "%s: some parties cannot report a failure, because they use `enter`, all_must_finish=False or the"
-                " default of an earlier release. Let all parties use a block with all_must_finish=True"
+                "%s: some parties cannot report a failure, because they use `enter` or all_must_finish=False."
+                " Let all parties use a block with all_must_finish=True"
             )
             internals_for_recipes.warn(self._kv, log, message, self._what)
 
@@ -368,8 +368,7 @@ class Barrier:
         """Start the round of these parties, or show that this one is alive. Return False if others must show that.
 
         The key of a dead party stays for `ttl_s`, and without a name nothing tells that a later key is its restart. So
-        each such party puts its key again once the last has arrived. Then any party may start the round. One of 0.16.0
-        starts it at once, so nobody waits for that party's put.
+        each such party puts its key again once the last has arrived. Then any party may start the round.
         """
         all_there = [ops.created(entry.key, "=", entry.created) for entry in first]
         silent = [entry.key for entry in first if not entry.value and entry.modified < first[-1].created]

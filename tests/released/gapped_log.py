@@ -1,6 +1,6 @@
 """Applies a random log whose sequence numbers have gaps, and prints all that a node's sessions show after each slot.
 
-It uses only what 0.16.0 has too, so that either version can run it: `python gapped_log.py SEEDS`.
+It uses only what the previous release has too. Either version runs it: `python gapped_log.py SEEDS`.
 """
 
 import sys

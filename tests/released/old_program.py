@@ -1,4 +1,4 @@
-"""A program that uses the blocking client of an earlier release, and does what a test tells it."""
+"""A program that uses the blocking client of the previous release, and does what a test tells it."""
 
 import ast
 import os
@@ -6,7 +6,8 @@ import subprocess
 import sys
 from contextlib import contextmanager
 
-from scripts.upgrade import COMMITS
+from paxoskv.kv.validation import PREVIOUS_VERSION
+from scripts.upgrade import PREVIOUS_RELEASE
 from tests.released.history import earlier_release
 
 INTERPRETER = """
@@ -44,9 +45,9 @@ class OldProgram:
 
 
 @contextmanager
-def old_program(version, endpoints, folder):
-    """Unpack a release in a folder, and run such a program with it."""
-    earlier_release(COMMITS[version], package := folder / "package")
+def old_program(endpoints, folder):
+    """Unpack the previous release in a folder, and run such a program with it."""
+    earlier_release(PREVIOUS_RELEASE, package := folder / "package")
     command = sys.executable, "-P", "-c", INTERPRETER, endpoints
     environment = os.environ | {"PYTHONPATH": str(package)}
     with subprocess.Popen(
@@ -54,7 +55,7 @@ def old_program(version, endpoints, folder):
     ) as process:
         try:
             program = OldProgram(process)
-            assert program("paxoskv.__version__").startswith(version)
+            assert program("paxoskv.__version__").startswith(PREVIOUS_VERSION)
             yield program
         finally:
             process.kill()

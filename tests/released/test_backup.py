@@ -20,7 +20,7 @@ from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import XXH64_BYTES_MIN
-from scripts.upgrade import COMMITS, PATIENCE_S
+from scripts.upgrade import PATIENCE_S, PREVIOUS_RELEASE
 from tests.backup.making import FIRST_REVISION
 from tests.nodes import config_in, running
 from tests.released.history import SWITCHED, earlier_release, versions
@@ -47,10 +47,9 @@ async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name:
 
 @pytest.mark.long
 @pytest.mark.cluster
-@pytest.mark.parametrize("version", versions(since="0.16.0"))
-async def test_a_released_client_takes_a_backup_of_a_node_that_uses_xxh64(version, tmp_path, ports, caplog) -> None:
+async def test_a_released_client_takes_a_backup_of_a_node_that_uses_xxh64(tmp_path, ports, caplog) -> None:
     """P82."""
-    released = earlier_release(COMMITS[version], tmp_path / "released")
+    released = earlier_release(PREVIOUS_RELEASE, tmp_path / "released")
     config, value = config_in(tmp_path, ports), bytes(XXH64_BYTES_MIN)
     caplog.set_level("INFO")
     async with running(config), connect(config.listen_client, timeout_s=PATIENCE_S) as kv:

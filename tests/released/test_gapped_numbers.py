@@ -1,4 +1,4 @@
-"""Nodes of 0.16.0 and of today treat the gaps between the numbers of writes alike (P25)."""
+"""Nodes of the previous release and of today treat the gaps between the numbers of writes alike (P25)."""
 
 import asyncio
 import os
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from paxoskv.kv import replies
-from scripts.upgrade import COMMITS, ROOT
+from scripts.upgrade import PREVIOUS_RELEASE, ROOT
 from tests.cluster.clusters import Cluster
 from tests.released.history import earlier_release
 
@@ -21,8 +21,8 @@ def lines_of(tree):
     return subprocess.run(command, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()
 
 
-def test_a_node_keeps_and_forgets_the_same_replies_as_0_16_0(tmp_path):
-    earlier_release(COMMITS["0.16.0"], tmp_path / "released")
+def test_a_node_keeps_and_forgets_the_same_replies_as_the_previous_release(tmp_path):
+    earlier_release(PREVIOUS_RELEASE, tmp_path / "released")
     lines = lines_of(ROOT)
     for line, released in zip(lines, lines_of(tmp_path / "released"), strict=True):
         assert line == released
@@ -32,7 +32,7 @@ def test_a_node_keeps_and_forgets_the_same_replies_as_0_16_0(tmp_path):
 
 @pytest.mark.cluster
 async def test_a_burst_runs_once_under_a_leader_of_either_version_and_the_digests_agree(tmp_path, ports):
-    earlier_release(COMMITS["0.16.0"], tmp_path / "released")
+    earlier_release(PREVIOUS_RELEASE, tmp_path / "released")
     cluster = Cluster(tmp_path, ports)
     cluster[3].through = ["env", f"PYTHONPATH={tmp_path / 'released'}", "PYTHONSAFEPATH=1"]
     async with cluster, cluster.connect() as kv:

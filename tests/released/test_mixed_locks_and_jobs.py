@@ -1,4 +1,4 @@
-"""During a deploy, programs of 0.16.0 and of this version share locks and jobs."""
+"""During a deploy, programs of the previous release and of this one share locks and jobs."""
 
 import pytest
 
@@ -24,7 +24,7 @@ def kv(node):
 
 @pytest.fixture(scope="module")
 def old(node, tmp_path_factory):
-    with old_program("0.16.0", node.endpoints, tmp_path_factory.mktemp("released")) as program:
+    with old_program(node.endpoints, tmp_path_factory.mktemp("released")) as program:
         yield program
 
 

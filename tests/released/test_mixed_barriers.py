@@ -1,7 +1,5 @@
-"""During a deploy, programs with the defaults of 0.16.0 and of this version share barriers and jobs."""
+"""During a deploy, programs of the previous release and of this one share barriers."""
 
-import subprocess
-import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -9,7 +7,6 @@ import pytest
 from paxoskv import sync, testing
 from paxoskv.errors import BrokenBarrier
 from tests.released.old_program import old_program
-from tests.support import wait_for
 
 pytestmark = pytest.mark.cluster
 
@@ -30,7 +27,7 @@ def kv(node):
 
 @pytest.fixture(scope="module")
 def old(node, tmp_path_factory):
-    with old_program("0.16.0", node.endpoints, tmp_path_factory.mktemp("released")) as program:
+    with old_program(node.endpoints, tmp_path_factory.mktemp("released")) as program:
         yield program
 
 
@@ -45,7 +42,7 @@ def old_entry(parties, options):
 
 
 @pytest.mark.parametrize("fails", [False, True])
-@pytest.mark.parametrize(("options", "old_error"), [("", None), ("all_must_finish=True", "BrokenBarrier")])
+@pytest.mark.parametrize(("options", "old_error"), [("all_must_finish=False", None), ("", "BrokenBarrier")])
 def test_the_failure_of_a_new_party_reaches_every_party_that_must_finish(kv, old, fails, options, old_error):
     old.begin(f"{old_entry(3, options)} and error_of(lambda: block.__exit__(None, None, None))")
     with ThreadPoolExecutor() as threads:
@@ -57,26 +54,8 @@ def test_the_failure_of_a_new_party_reaches_every_party_that_must_finish(kv, old
     assert kv.count("phase/").key_count == 0
 
 
-def test_the_failure_of_an_old_party_with_the_option_breaks_the_round(kv, old):
-    old.begin(f"{old_entry(2, 'all_must_finish=True')} and block.__exit__(KeyError, KeyError(), None)")
+def test_the_failure_of_an_old_party_breaks_the_round(kv, old):
+    old.begin(f"{old_entry(2, '')} and block.__exit__(KeyError, KeyError(), None)")
     with pytest.raises(BrokenBarrier, match="1 of 2 parties did not finish"):
         party(kv, 2)
     assert old.result() is None
-
-
-def test_an_old_party_without_the_option_cannot_report_its_failure_and_a_new_one_warns(node, old, caplog):
-    old.begin(f"{old_entry(2, '')} and block.__exit__(KeyError, KeyError(), None)")
-    with node.client(timeout_s=PATIENCE_S) as kv:
-        party(kv, 2)
-    assert old.result() is None
-    wait_for(lambda: "some parties cannot report a failure" in caplog.text, PATIENCE_S)
-
-
-def test_a_stored_job_with_a_step_longer_than_its_field_is_listed_and_can_get_another_schedule(node, kv, old):
-    assert old("sync.PeriodicJob(kv, 'report', cron='0 0 1 */24 *').run(lambda: None)")
-    command = sys.executable, "-m", "paxoskv", "--endpoints", node.endpoints, "jobs"
-    assert "0 0 1 */24 *" in subprocess.run(command, capture_output=True, text=True, timeout=100, check=True).stdout
-    job = sync.PeriodicJob(kv, "report", cron="@yearly")
-    assert job.last_run().schedule == "0 0 1 */24 * UTC"
-    job.reset()
-    assert job.run(lambda: None)
