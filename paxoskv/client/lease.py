@@ -15,7 +15,7 @@ from paxoskv.client.state import ClientState
 from paxoskv.client.tracing.decorators import Subject, traced
 from paxoskv.client.transport.request_multiplexer import IS_CLOSED
 from paxoskv.client_process.caller_identity import BLOCKED
-from paxoskv.errors import LeaseLost, LeaseNotFound
+from paxoskv.errors import ClientClosed, LeaseLost, LeaseNotFound
 
 
 class Lease:
@@ -172,7 +172,7 @@ class Lease:
             raise RuntimeError("a lease can only be entered once: create a new one")
         self._state.now_s()
         if self._state.keeper.is_closed:
-            raise RuntimeError(IS_CLOSED)
+            raise ClientClosed(IS_CLOSED)
         return self._state.keeper.clock()
 
     def _keep(self, id: int, ttl_s: float, sent_s: float) -> KeptLease:

@@ -15,7 +15,7 @@ from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.tracing.decorators import Subject, traced
 from paxoskv.client_process.caller_identity import BLOCKED
-from paxoskv.errors import OutcomeUnknown
+from paxoskv.errors import ClientClosed, OutcomeUnknown
 from paxoskv.kv.recipe_keys.wait_queues import etcd_lock_name, is_random
 from paxoskv.recipes.base.retry import cancel_all
 from paxoskv.recipes.base.wait_queue import to_store
@@ -97,8 +97,10 @@ class Registration:
         the errors of a refused client. Except after BadRequest, the value is still listed as soon as that is possible.
         """
         content = to_bytes("value", value)
-        if self._task is None or self._task.done() or internals_for_recipes.why_closed(self._kv):
-            raise RuntimeError("the registration is not entered, or its client was closed: call `update` in its block")
+        if reason := internals_for_recipes.why_closed(self._kv):
+            raise ClientClosed(f"the registration has ended, because {reason}")
+        if self._task is None or self._task.done():
+            raise RuntimeError("the registration is not entered: call `update` in its block")
         internals_for_recipes.check_loop(self._kv)
         what, updates = self._keeper.owner.what, self._keeper.updates
         timeout_s = internals_for_recipes.timeout_s(self._kv)

@@ -11,7 +11,7 @@ from paxoskv.client.arguments import Text
 from paxoskv.client.ops import Compare
 from paxoskv.client_process import hooks
 from paxoskv.client_process.native_threads import start_real_thread, work_starter
-from paxoskv.errors import OutcomeUnknown
+from paxoskv.errors import ClientClosed, OutcomeUnknown
 from paxoskv.recipes.base.stoppable import STOP_S
 from paxoskv.recipes.base.work import Ending
 from paxoskv.recipes.queue.items import Item
@@ -102,7 +102,7 @@ class Queue(Part[aio.Queue]):
                     loop.call(started[0].stopping.wait())
         finally:
             for worker in started:
-                with suppress(RuntimeError, OutcomeUnknown):  # The loop has ended, after the client's own stop.
+                with suppress(ClientClosed, OutcomeUnknown):  # The loop has ended, after the client's own stop.
                     loop.call(worker.end())
         for worker in started:
             worker.check()

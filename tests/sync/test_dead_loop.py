@@ -123,8 +123,8 @@ def test_the_death_of_the_loop_ends_all_calls_and_loses_all_locks(node, death):
     assert submitted.startswith("OutcomeUnknown(")
     assert check.startswith("LeaseLost")
     assert block.startswith("LeaseLost")
-    assert later.startswith("RuntimeError: the thread of the client has died of")
-    assert log.startswith(later.removeprefix("RuntimeError: "))
+    assert later.startswith("ClientClosed: the thread of the client has died of")
+    assert log.startswith(later.removeprefix("ClientClosed: "))
     assert "Exception ignored" not in log
 
 

@@ -29,7 +29,7 @@ from paxoskv.client.transport import reply_validation
 from paxoskv.client.transport.background_tasks import FOREVER_S
 from paxoskv.client.transport.request import Parse
 from paxoskv.client.transport.watch_events import WatchStream
-from paxoskv.errors import LeaseNotFound, OutcomeUnknown, PaxoskvError
+from paxoskv.errors import ClientClosed, LeaseNotFound, OutcomeUnknown, PaxoskvError
 from paxoskv.kv import commands, operations
 from paxoskv.kv.command_schema import HOST_BYTES_MAX
 from paxoskv.kv.replies import Reply
@@ -286,7 +286,7 @@ class LeasedKey:
     async def _delete_eventually(self) -> None:
         """End the lease, and then delete the key, unless the answer shows that it went with the lease."""
         kv, lease = self._kv, self.lease
-        with suppress(PaxoskvError, RuntimeError):  # The user has lost access, or the client was closed.
+        with suppress(PaxoskvError, ClientClosed):  # The user has lost access, or the client was closed.
             had_key = lease.is_entered and await lease.end(GIVE_UP_S) and self._exists
             if not had_key or internals_for_recipes.is_revoking(kv, lease.id):
                 await kv.with_timeout(FOREVER_S).delete(self.key)

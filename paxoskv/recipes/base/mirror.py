@@ -16,7 +16,7 @@ from paxoskv.client.transport.request import LONGEST_S, backoff_s
 from paxoskv.client.transport.watch_events import Batch
 from paxoskv.client.unchecked_reads import note_read, reads_for_itself
 from paxoskv.client.watch import Watch, confirmation
-from paxoskv.errors import AnotherCluster, Compacted, Overloaded, PaxoskvError
+from paxoskv.errors import AnotherCluster, ClientClosed, Compacted, Overloaded, PaxoskvError
 from paxoskv.recipes.base.retry import READ_ERRORS, REFUSALS, cancel_all
 
 WATCH_REFUSALS = (*REFUSALS, Overloaded)
@@ -113,6 +113,8 @@ class Mirror:
         if self._task.done():
             if not self._task.cancelled():
                 self._task.result()
+            if reason := internals_for_recipes.why_closed(self._kv):
+                raise ClientClosed(f"the {self._what} is closed, because {reason}")
             raise RuntimeError(f"the {self._what} is closed")
         internals_for_recipes.refuse_fork(self._kv)
 
