@@ -3,7 +3,10 @@
 import asyncio
 import copy
 import functools
+import inspect
 import math
+import weakref
+from contextlib import asynccontextmanager
 from decimal import Decimal
 
 import pytest
@@ -278,3 +281,90 @@ async def test_the_source_of_a_script_and_its_registration_are_refused_too(kv, m
         with pytest.raises(TypeError, match=f"{name}: .*do_{method}"):
             scripted(kv, "name")
         type("Overriding", (scripted,), {f"do_{method}": lambda *_: True})(kv, "name")
+
+
+def in_another_task(call):
+    """Return a task for a plain function, or for one of asyncio."""
+
+    async def run():
+        result = call()
+        return await result if inspect.isawaitable(result) else result
+
+    return asyncio.create_task(run())
+
+
+@asynccontextmanager
+async def held_by_another_task(lock):
+    """Give the fencing token of a task that holds the lock. The end of its block raises if it has lost the lock."""
+    entered, may_leave = asyncio.Future(), asyncio.Event()
+
+    async def work():
+        async with lock:
+            entered.set_result(lock.fencing_token)
+            await may_leave.wait()
+
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(work())
+        yield await entered
+        may_leave.set()
+
+
+@pytest.mark.parametrize("thread_local", [True, False])
+async def test_an_expired_task_gets_nothing_of_the_next_task_that_shares_its_object(node, kv, thread_local):
+    lock = AsyncLock(kv, "name", timeout=10, thread_local=thread_local)
+    await lock.acquire()
+    own = lock.local.token, lock.fencing_token
+    node.store.pass_time(11)
+    async with held_by_another_task(lock) as next_token:
+        assert (lock.local.token, lock.fencing_token, await lock.owned()) == (*own, False)
+        with pytest.raises(GuardFailed):
+            await kv.guarded(lock.guard).put("data", "stale")
+        for call in (lock.reacquire, lambda: lock.extend(100), lock.release):
+            with pytest.raises(LockNotOwnedError):
+                await call()
+        assert (await kv.ttl("name"), await in_another_task(lambda: lock.fencing_token)) == (10, next_token)
+
+
+@pytest.mark.parametrize("run", [lambda call: call, asyncio.shield], ids=["directly", "under shield"])
+async def test_a_task_that_has_released_gets_nothing_of_the_next_task_that_shares_its_object(kv, run):
+    lock = AsyncLock(kv, "name")
+    await lock.acquire()
+    await run(lock.release())
+    async with held_by_another_task(lock):
+        assert (lock.local.token, await lock.owned()) == (None, False)
+        for call in (lambda: lock.guard, lock.release):
+            with pytest.raises(LockError, match="was released"):
+                await call()
+
+
+async def test_a_task_that_has_not_acquired_uses_the_token_and_the_guard_of_the_object(kv):
+    lock = AsyncLock(kv, "name", timeout=10)
+    await lock.acquire()
+    assert await in_another_task(lambda: kv.guarded(lock.guard).put("data", "1"))
+    assert await asyncio.shield(lock.extend(5))
+    await asyncio.shield(lock.release())
+    assert (lock.local.token, await lock.locked()) == (None, False)
+
+
+async def test_a_task_may_acquire_directly_and_under_shield_in_turns(kv):
+    lock = AsyncLock(kv, "name")
+    for acquire in (lock.acquire, lambda: asyncio.shield(lock.acquire())) * 2:
+        assert await acquire()
+        assert await kv.guarded(lock.guard).put("data", "1")
+        await lock.release()
+    assert not await lock.locked()
+
+
+@pytest.mark.parametrize("thread_local", [True, False])
+async def test_another_thread_sees_the_token_of_a_task_only_if_threads_share_it(kv, thread_local):
+    async with AsyncLock(kv, "name", thread_local=thread_local) as lock:
+        assert await asyncio.to_thread(lambda: lock.local.token) == (None if thread_local else lock.local.token)
+
+
+async def test_a_shared_object_keeps_no_task_alive(kv):
+    lock = AsyncLock(kv, "name")
+    task = weakref.ref(acquiring := asyncio.create_task(lock.acquire()))
+    await acquiring
+    del acquiring
+    await eventually(lambda: task() is None)
+    await lock.release()
