@@ -1,12 +1,14 @@
 """Writes the key of a lock of redis-py, together with the marker by which locks of other classes recognize it.
 
-The key alone is the lock. A role may cover nothing else, and a name may be too long for a marker, so each write is
-repeated without the marker if it is refused for such a reason. See `paxoskv.kv.recipe_keys.lock_classes`.
+Without its marker the key looks like data, so a `Lock` of the same name would have a second holder (P27). A user who
+may not write the marker is therefore refused. Only a name that is too long for a marker goes without one, because the
+other classes have still longer keys, and cannot use that name. See `paxoskv.kv.recipe_keys.lock_classes`.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from paxoskv import ops
@@ -18,18 +20,10 @@ from paxoskv.recipes.base import rivals
 
 async def create(kv: Store, name: bytes, token: bytes, ttl_s: float | None) -> int | None:
     """Return the revision of the new key, or None if the key exists. Raises: BadRequest for another class."""
-    directory = lock_classes.redis_directory(name)
-    if not rivals.are_hidden(kv, directory):
-        try:
-            with suppress(PermissionDenied):
-                return await _create_with_marker(kv, name, token, ttl_s)
-        except TooLarge:  # The other classes have longer keys than the marker, so none of them can have such a name.
-            return await _create_alone(kv, name, token, ttl_s)
-    with suppress(TooLarge):
-        await rivals.refuse_hidden(kv, directory, name)
-    revision = await _create_alone(kv, name, token, ttl_s)
-    rivals.note_hidden(kv, directory)
-    return revision
+    with suppress(TooLarge), _naming_the_prefix(kv, name):
+        return await _create_with_marker(kv, name, token, ttl_s)
+    put = await kv.put(name, token, if_absent=True, ttl_s=ttl_s)
+    return put.revision if put else None
 
 
 async def delete(kv: Store, name: bytes, token: bytes) -> bool:
@@ -63,15 +57,22 @@ async def _create_with_marker(kv: Store, name: bytes, token: bytes, ttl_s: float
         await rivals.refuse_visible(kv, directory)
 
 
-async def _create_alone(kv: Store, name: bytes, token: bytes, ttl_s: float | None) -> int | None:
-    put = await kv.put(name, token, if_absent=True, ttl_s=ttl_s)
-    return put.revision if put else None
-
-
 async def _write_if(
     kv: Store, name: bytes, condition: ops.Compare, write: ops.Operation[Any], marking: ops.Operation[Any]
 ) -> bool:
-    if not rivals.are_hidden(kv, lock_classes.redis_directory(name)):
-        with suppress(PermissionDenied, TooLarge):
-            return bool(await kv.txn(compare=[condition], then=[write, marking]))
+    with suppress(TooLarge), _naming_the_prefix(kv, name):
+        return bool(await kv.txn(compare=[condition], then=[write, marking]))
     return bool(await kv.txn(compare=[condition], then=[write]))
+
+
+@contextmanager
+def _naming_the_prefix(kv: Store, name: bytes) -> Iterator[None]:
+    """Add the remedy to a denial, because nothing in a program that comes from Redis mentions the prefix."""
+    try:
+        yield
+    except PermissionDenied as denied:
+        key = kv.whole_key(name).decode(errors="backslashreplace")
+        raise PermissionDenied(
+            f"{denied}. The lock of redis-py also uses keys below its name, to keep locks of other classes out: let"
+            f" the user's role read and write both the key {key!r} and the prefix {key + '/'!r}"
+        ) from None
