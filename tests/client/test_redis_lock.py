@@ -11,9 +11,10 @@ from decimal import Decimal
 
 import pytest
 
-from paxoskv import BadRequest, GuardFailed, OutcomeUnknown, Unavailable, aio, sync
+from paxoskv import BadRequest, GuardFailed, OutcomeUnknown, PermissionDenied, Unavailable, aio, sync
 from paxoskv.compat.redis import AsyncLock, Lock, LockError, LockNotOwnedError
-from tests.client.fake import hold, serve
+from paxoskv.net import protocol
+from tests.client.fake import hold, refuse, serve
 from tests.support import eventually
 
 pytestmark = pytest.mark.core
@@ -281,6 +282,13 @@ async def test_the_source_of_a_script_and_its_registration_are_refused_too(kv, m
         with pytest.raises(TypeError, match=f"{name}: .*do_{method}"):
             scripted(kv, "name")
         type("Overriding", (scripted,), {f"do_{method}": lambda *_: True})(kv, "name")
+
+
+async def test_a_denial_names_the_whole_prefix_that_a_role_needs(node, kv):
+    node.always["txn"] = refuse(protocol.DENIED)
+    with pytest.raises(PermissionDenied, match="the key 'app/name' and the prefix 'app/name/'"):
+        await AsyncLock(kv.scoped("app/"), "name").acquire()
+    assert node.store.machine.keys == 0
 
 
 def in_another_task(call):
