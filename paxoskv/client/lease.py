@@ -99,7 +99,7 @@ class Lease:
         try:
             if self._use is not None and not await self._use.end():
                 return not was_lost
-            if keeper.is_closed or kept.stage is LeaseStage.RELEASED:  # closing has revoked it too
+            if keeper.is_closed or kept.is_revoked:  # What a closed client has failed to revoke has to expire.
                 return not was_lost
             # The usual case is a lease that is granted and alive. This task revokes it itself, which is quickest. The
             # answer may show that the lease had lost its key, so the stage is read again afterwards.

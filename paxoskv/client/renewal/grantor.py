@@ -9,9 +9,13 @@ class Grantor:
     """The cluster that grants leases through a writer.
 
     Nodes that start from old copies of their directories give out the same numbers again, so they are another grantor.
+    The client does not always notice such nodes, so it never revokes a lease again that its closing has ended.
+
+    ended_by_closing: the leases whose revocation the cluster has answered while the client closed.
     """
 
     def __init__(self, writer: Writer) -> None:
+        self.ended_by_closing: set[int] = set()
         self._writer = writer
         self._has_gone_back = self._is_copy = False
 

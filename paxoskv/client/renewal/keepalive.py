@@ -140,6 +140,11 @@ class KeptLease:
         return limit is not None and not limit.left_s and limit.ends_s <= self.expires_s
 
     @property
+    def is_revoked(self) -> bool:
+        """Whether the end of its work or the closing of its client has already ended it in the cluster."""
+        return self.stage is LeaseStage.RELEASED or self.id in self.grantor.ended_by_closing
+
+    @property
     def left_s(self) -> float:
         """Seconds for which it is certain to live without another renewal. 0 once it is lost."""
         left_s, limit = 0.0 if self.is_lost else max(self.expires_s - self._clock(), 0.0), self.limit
@@ -410,11 +415,20 @@ class LeaseKeepalive:
         grantor = self._grantor if kept is None else kept.grantor
         if grantor is not self._grantor and not await self._grantor.continues(grantor, deadline_s):
             raise LeaseNotFound(f"lease {lease} has ended with the cluster that granted it")
-        _, reply = await self._writer.write(
-            deadline_s, reply_validation.reply_to(commands.REVOKE), commands.revoke, (lease,)
-        )
+        try:
+            _, reply = await self._writer.write(
+                deadline_s, reply_validation.reply_to(commands.REVOKE), commands.revoke, (lease,)
+            )
+        except LeaseNotFound:
+            self._note_end(grantor, lease)
+            raise
+        self._note_end(grantor, lease)
         if kept is not None and kept.stage is LeaseStage.HAS_KEY and not reply[_DELETED_KEYS]:
             kept.stage = LeaseStage.LOST_KEY
+
+    def _note_end(self, grantor: Grantor, lease: int) -> None:
+        if self.is_closed:
+            grantor.ended_by_closing.add(lease)
 
     async def _outwait_abandoned(self) -> None:
         """Make an empty write. It acknowledges an abandoned grant or claim, so that no late copy is applied."""

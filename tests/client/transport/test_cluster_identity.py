@@ -157,7 +157,9 @@ async def test_a_client_that_is_opened_again_revokes_no_lease_of_its_earlier_clu
 async def test_a_client_that_is_opened_again_revokes_no_earlier_lease_in_an_old_copy(node):
     async with aio.connect(node.endpoint) as kv:
         old_lease = await kv.lease(3600).__aenter__()
+        await node.stop()
         await kv.close()
+        await node.start()
         await kv.open()
         async with kv.watch("k") as watch:
             await put_and_see(kv, watch, 30)
@@ -168,6 +170,30 @@ async def test_a_client_that_is_opened_again_revokes_no_earlier_lease_in_an_old_
             assert lease.id == old_lease.id
             await other.put("held", "v", lease=lease)
             assert not await old_lease.end()
+            assert (await other.get("held")).value == b"v"
+
+
+@pytest.mark.parametrize("has_expired", [False, True], ids=["revoked", "found expired"])
+@pytest.mark.parametrize("reopenings", [1, 2])
+async def test_leaving_the_block_of_a_lease_that_closing_has_ended_writes_nothing(node, reopenings, has_expired):
+    """No watch runs, so nothing tells the client that the nodes have started from old copies."""
+    async with aio.connect(node.endpoint) as kv:
+        old_lease = await kv.lease(3600).__aenter__()
+        if has_expired:
+            node.store.pass_time(3601)
+        await kv.close()
+        found_again(node)
+        async with aio.connect(node.endpoint) as other, other.lease(3600) as lease:
+            assert lease.id == old_lease.id
+            await other.put("held", "v", lease=lease)
+            for _ in range(reopenings):
+                await kv.close()
+                await kv.open()
+            writes = len(node.received("write"))
+            with pytest.raises(LeaseLost, match="its client was closed"):
+                await old_lease.__aexit__(None, None, None)
+            await kv.close()
+            assert len(node.received("write")) == writes
             assert (await other.get("held")).value == b"v"
 
 
