@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 
 from paxoskv.internal.input_hints import TYPOGRAPHIC_QUOTES, check_quotes
+from paxoskv.internal.text_encoding import CR_ALONE
 
 _QUOTED = re.compile(r"""\\.|'[^']*+'|"[^"\\]*+(?:\\.[^"\\]*+)*+\"""", re.DOTALL)
 """The repetitions are possessive, because any other would keep some memory for each escaped character."""
@@ -20,11 +21,21 @@ def split_words(line: str) -> list[str]:
     outside = _QUOTED.sub(lambda quoted: "_" * len(quoted[0]), line)
     comment = _COMMENT.search(outside)
     end = comment.start() if comment else len(line)
+    _refuse_further_lines(outside[:end] + line[end:])
     if typographic := _TYPOGRAPHIC.search(outside, 0, end):
         check_quotes(line[typographic.start() : typographic.end()])
     if unpaired := _UNPAIRED.search(outside, 0, end):
         raise ValueError("No escaped character" if unpaired[0] == "\\" else "No closing quotation")
     return [_QUOTED.sub(_unquoted, line[word.start() : word.end()]) for word in _WORD.finditer(outside, 0, end)]
+
+
+def _refuse_further_lines(unquoted: str) -> None:
+    """A comment would hide the further lines, and a command would take them for its arguments. Raises: ValueError."""
+    inner = unquoted.strip(" \t\r\n")
+    if "\n" in inner:  # Only text that is pasted at the prompt can have that.
+        raise ValueError("it holds several lines: paste one at a time, or run them with `paxoskv shell < FILE`")
+    if "\r" in inner:
+        raise ValueError(CR_ALONE)
 
 
 def _unquoted(quoted: re.Match[str]) -> str:

@@ -18,6 +18,7 @@ from paxoskv.errors import BadRequest
 from paxoskv.internal.advice import advice
 from paxoskv.internal.durations import parse_seconds
 from paxoskv.internal.input_hints import check_quotes
+from paxoskv.internal.text_encoding import CR_ALONE
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.net.protocol import prefix_end
 
@@ -101,6 +102,8 @@ def _words(line: bytes, punctuated: bool, is_etcdctl: bool) -> Iterator[Word]:
     while place < end:
         found = pattern.match(line, place, end)
         assert found is not None, f"every rest of a line is a word: {line!r} from {place}"
+        word = found[0].lstrip()
+        _refuse_cr(line[place:end] if word.startswith(b"#") else found[0].removesuffix(word))
         if found["open"]:
             raise BadRequest("a quote is opened and never closed")
         if found["bare"] is None:
@@ -108,6 +111,12 @@ def _words(line: bytes, punctuated: bool, is_etcdctl: bool) -> Iterator[Word]:
         else:
             yield _bare(found["bare"])
         place = found.end()
+
+
+def _refuse_cr(unquoted: bytes) -> None:
+    """`txn --interactive` splits its input only at LF, so a comment would hide all lines up to the next one."""
+    if b"\r" in unquoted:
+        raise BadRequest(CR_ALONE)
 
 
 def _parts(word: Word) -> list[Word]:
@@ -202,6 +211,7 @@ def is_for_etcdctl(lines: Iterable[bytes]) -> bool:
 def add(plan: Plan, section: int, line: bytes, is_etcdctl: bool = False) -> None:
     """Add a line to a section of a plan: 0 compares, 1 then, 2 else. Raises: BadRequest."""
     if not line.strip() or line.lstrip().startswith(b"#"):
+        _refuse_cr(line)
         return
     if section == 0:
         plan.compare.append(_compare(split(line, punctuated=True, is_etcdctl=is_etcdctl)))
