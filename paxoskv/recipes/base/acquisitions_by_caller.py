@@ -89,7 +89,9 @@ class Holders:
         if self._is_reused and not is_for_all:
             raise RuntimeError(
                 f"this object for {held_first[0].what} has been asked for more than once, and cannot tell for which"
-                " acquisition this thread or task works. Create a new object for each use, or pass on its `guard`"
+                " acquisition this thread or task works. Create a new object for each use, or pass on its `guard`."
+                " For a health check, let the worker enter `with Lock(kv, name) as latest` each time, and ask"
+                " `latest.is_lost`, which raises NotHeld while the worker is idle: see `paxoskv docs recipes`"
             )
         return held_first[0]
 
