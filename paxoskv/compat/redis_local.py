@@ -21,7 +21,7 @@ class _Stored:
     @property
     def is_left_to_others(self) -> bool:
         """Whether its task has ended, so that only another one can release the lock."""
-        task = self._task and self._task()
+        task = None if self._task is None else self._task()
         return task is None or task.done()
 
 
