@@ -33,7 +33,7 @@ def _refuse_further_lines(unquoted: str) -> None:
     """A comment would hide the further lines, and a command would take them for its arguments. Raises: ValueError."""
     inner = unquoted.strip(" \t\r\n")
     if "\n" in inner:  # Only text that is pasted at the prompt can have that.
-        raise ValueError("it holds several lines: paste one at a time, or run them with `paxoskv shell < FILE`")
+        raise ValueError("it holds several lines: paste one at a time, or give them to the shell on standard input")
     if "\r" in inner:
         raise ValueError(CR_ALONE)
 
