@@ -62,11 +62,16 @@ def _install(home: Path) -> None:
 
 
 def _variables(folder: Path) -> dict[str, str]:
-    """Return the environment of Wine, whose drive Z: is the root of this system."""
-    libraries = (folder / "python", folder / "python" / "Library" / "bin")
+    """Return the environment of Wine."""
     return {
         "WINEPREFIX": str(folder / "prefix"),
-        "WINEPATH": ";".join("Z:" + str(path).replace("/", "\\") for path in libraries),
+        "WINEPATH": _search_path(folder / "python", folder / "python" / "Library" / "bin"),
+        "PYTHONPATH": _search_path(folder / "python" / "Lib" / "site-packages", ROOT),  # The checkout has the tests.
         "WINEDEBUG": "-all",
         "WINEDLLOVERRIDES": "mscoree,mshtml=",  # Wine would offer to download .NET and a browser.
     }
+
+
+def _search_path(*folders: Path) -> str:
+    """Return a list of folders for Wine, whose drive Z: is the root of this system."""
+    return ";".join("Z:" + str(folder).replace("/", "\\") for folder in folders)

@@ -21,9 +21,13 @@ def earlier_release(commit, directory):
     if shutil.which("git") is None:
         give_up("git is not installed")
     try:
-        return checked_out(commit, directory)
+        build = checked_out(commit, directory)
     except click.ClickException as error:
         give_up(f"{error.message}. Get the whole history with `git fetch --unshallow`")
+    # Some tests have their data written by a release that took BLAKE2b from PyNaCl. Python's gives the same digests.
+    (directory / "nacl").mkdir()
+    (directory / "nacl/hashlib.py").write_text("from hashlib import blake2b\n")
+    return build
 
 
 def versions(since: str = "0.1.0-early") -> list[str]:
