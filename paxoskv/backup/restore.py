@@ -1,8 +1,8 @@
 """Creates the data directories of a new cluster from a backup.
 
 The new cluster has its own identity, so it refuses members and clients of the old one (P34). Revisions, lease numbers
-and session numbers all continue from one number, which `first_revision` chooses. Sessions are not restored, so the
-retry of an earlier write gets an unknown outcome (P25). Leases keep their remaining time.
+and session numbers all start at one number, which `first_revision` chooses and the first leader raises (P87). Sessions
+are not restored, so the retry of an earlier write gets an unknown outcome (P25). Leases keep their remaining time.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from pathlib import Path
 from shutil import rmtree
 from typing import Any
 
-from paxoskv.backup.first_revision import highest_number
+from paxoskv.backup.first_revision import first_revision, pending_raise
 from paxoskv.backup.reader import Backup
 from paxoskv.backup.schema import BackupMetadata
 from paxoskv.backup.users_and_roles import features
 from paxoskv.kv.limits import LEASES_DEFAULT, SESSIONS_DEFAULT, Caps, KvLimits
-from paxoskv.kv.operations import ETCD, EXPIRING, LARGE_STORE, SET_QUOTA
+from paxoskv.kv.operations import ETCD, EXPIRING, LARGE_STORE, RESTORE_RAISE, SET_QUOTA
 from paxoskv.kv.permissions import Permissions
 from paxoskv.kv.snapshots.snapshot import LEASES, RIGHTS, compose
 from paxoskv.kv.state.initial_state import founding_head
@@ -44,19 +44,18 @@ async def found_node(
     cluster: str,
     node: int,
     limits: KvLimits,
-    revision: int,
+    revision: int = 0,
     token: str | None = None,
     sibling: Path | None = None,
 ) -> None:
     """Create the data directory of one founding member. All members get the same state.
 
-    revision: where the new cluster starts. token: its secret token, or None to omit the users.
+    revision: the operator's lower bound for the revision. token: the new cluster's secret, or None to omit the users.
     sibling: the directory of a member that was just founded with the same arguments. Its state is copied.
     The journal is created first. It names the checkpoint that it continues, and no node starts without that checkpoint.
     Raises: BackupDamaged, StorageError.
     """
     facts = backup.facts
-    assert revision > highest_number(facts), f"{revision} was issued before"
     head = Head(facts.slot, Ballot(facts.ballot_round, 0))
     with DirectoryLock(directory):
         create_journal(directory, Identity.new(cluster, node), head)
@@ -72,7 +71,7 @@ async def _pieces(
     backup: Backup, limits: KvLimits, rights: Permissions, cluster: str, revision: int
 ) -> AsyncIterator[bytes]:
     facts = backup.facts
-    counted = (revision, revision, revision)
+    start = first_revision(facts, revision), pending_raise(facts, revision)
     digests = backup.contents, backup.leases_digest
     head: dict[str, Any] = {"cluster": cluster}
     set_limits: tuple[int, ...] = ()
@@ -80,9 +79,9 @@ async def _pieces(
         caps = _caps(facts, limits)
         head |= {"caps": caps, "quota": facts.quota_bytes}
         set_limits = (caps.leases_max, caps.sessions_max, facts.quota_bytes)
-    head |= founding_head(limits, facts.slot, facts.log_time_ms, counted, *digests, rights, set_limits)
-    # An older version would never expire these keys, would lock users out, and would ignore the limits.
-    used = {EXPIRING: backup.has_expiring, ETCD: backup.has_newer_leases}
+    head |= founding_head(limits, facts.slot, facts.log_time_ms, *start, *digests, rights, set_limits)
+    # An older version would never expire these keys, would lock users out, and would ignore the limits and the raise.
+    used = {RESTORE_RAISE: True, EXPIRING: backup.has_expiring, ETCD: backup.has_newer_leases}
     used |= {LARGE_STORE: bool(set_limits), SET_QUOTA: bool(facts.quota_bytes)}
     head["features"] = sorted(features(rights).union(filter(used.get, used)))
     small = [(LEASES, backup.held_leases()), (RIGHTS, rights.held())]

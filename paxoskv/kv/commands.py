@@ -29,6 +29,7 @@ from paxoskv.kv.operations import (
     DELETE as DELETE,
     EXPIRES,
     EXTEND as EXTEND,
+    FINISH_RESTORE as FINISH_RESTORE,
     FIRST_REVISION as FIRST_REVISION,
     GOVERN as GOVERN,
     GRANT as GRANT,
@@ -191,6 +192,15 @@ def compact(session: int, seq: int, acked: int, revision: int) -> bytes:
 def raise_revision(session: int, seq: int, acked: int, revision: int) -> bytes:
     """Go to `revision` and forget the history, unless the store is there already."""
     return pack((RAISE_REVISION, session, seq, acked, revision))
+
+
+def finish_restore(time_us: int) -> bytes:
+    """Raise the numbers of revisions, leases and sessions to a leader's time, and forget the history (P87).
+
+    A number that is higher already stays. The command changes nothing unless the state has a `PendingRaise`, which it
+    removes.
+    """
+    return pack((FINISH_RESTORE, 0, 0, 0, time_us))
 
 
 def set_limit(session: int, seq: int, acked: int, limit: str, value: int) -> bytes:

@@ -289,10 +289,23 @@ class Machine(MachineState):
         return self._reply(APPLIED)
 
     def _raise_revision(self, command: command_schema.RaiseRevision) -> Reply:
-        if command.revision > self._store.revision:
-            self._store.revision = command.revision
-            self._store.history.restart(command.revision)
+        self._jump_to(command.revision)
         return self._reply(APPLIED)
+
+    def _finish_restore(self, command: command_schema.FinishRestore) -> Reply:
+        """Raise the numbers of a restored state. A second copy, from a later leader, must not cut the history (P87)."""
+        if self.pending_raise is not None:
+            self.pending_raise = None
+            self._jump_to(command.time_us)
+            self._leases.granted = max(self._leases.granted, command.time_us)
+            self._sessions.opened = max(self._sessions.opened, command.time_us)
+        return self._reply(APPLIED)
+
+    def _jump_to(self, revision: int) -> None:
+        """Go to a revision and forget the history, unless the store is there already."""
+        if revision > self._store.revision:
+            self._store.revision = revision
+            self._store.history.restart(revision)
 
     def _set_limit(self, command: command_schema.SetLimit) -> Reply:
         if command.limit == "quota_bytes":
@@ -409,6 +422,7 @@ _WITHOUT_SESSION: dict[int, Callable[[Machine, Any], Reply]] = {
     command_schema.FirstRevision.op: Machine._first_revision,
     command_schema.Extend.op: Machine._extend,
     command_schema.Resume.op: Machine._resume,
+    command_schema.FinishRestore.op: Machine._finish_restore,
     command_schema.ChangeMembers.op: Machine._change_members,
 }
 

@@ -63,6 +63,7 @@ def command_list(rng: Random) -> list[bytes]:
         commands.revoke(*head, rng.randrange(1, 3)),
         commands.compact(*head, rng.randrange(3)),
         commands.extend(),
+        commands.finish_restore(rng.getrandbits(51)),
     ]
 
 

@@ -16,8 +16,8 @@ from paxoskv.storage.checkpoint_framing import Framer, Head
 from tests.kv.logs import LIMITS, random_log
 
 CLUSTER = "0123456789abcdef0123456789abcdef"
-FIRST_REVISION = 18 * 10**14
-"""Where a restored cluster starts: a time in microseconds."""
+FIRST_REVISION = 4 * 10**15
+"""A time in microseconds that no clock has reached, so a cluster that is restored with it starts exactly there."""
 
 
 @cache

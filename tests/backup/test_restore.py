@@ -100,32 +100,11 @@ async def test_numbers_that_were_given_out_after_the_backup_are_not_used_again(t
     assert one(commands.put(session, 2, 1, b"k", b"x"))[1] > later[2][1]
 
 
-async def test_a_second_restore_of_an_older_backup_continues_above_the_first(tmp_path: Path) -> None:
-    d = Driver()
-    monday = write(tmp_path / "monday", sent(d.machine))
-    d.one(commands.open_session())
-    d.one(commands.grant(1, 1, 0, 9000))
-    d.one(commands.put(1, 2, 1, b"k", b"v"))
-    issued = []
-    for backup, revision in (
-        (write(tmp_path / "tuesday", sent(d.machine)), 18 * 10**14),
-        (monday, 18 * 10**14 + 10**6),
-    ):
-        config = founder(tmp_path / str(revision), 1)
-        await found_node(backup, config.directory, config.cluster_id, 1, config.kv_limits, revision=revision)
-        new = await started(config)
-        assert new.revision == revision
-        session = new.apply(new.applied_slot + 1, commands.encode_batch(0, [commands.open_session()]))[0][3]
-        lease = new.apply(new.applied_slot + 1, commands.encode_batch(0, [commands.grant(session, 1, 0, 9000)]))[0][3]
-        issued.append((session, lease))
-    assert all(first < second for first, second in zip(*issued, strict=True))
-
-
 async def test_keys_go_on_expiring_and_older_versions_refuse_them(tmp_path: Path) -> None:
     d = Driver()
     d.do(operations.put_with(b"k", b"v", 500, operations.EXPIRES))
     new = await founded(write(tmp_path / "backup", sent(d.machine)), founder(tmp_path / "1", 1))
-    assert new.features == {operations.EXPIRING}
+    assert new.features == {operations.EXPIRING, operations.RESTORE_RAISE}
     new.apply(new.applied_slot + 1, commands.encode_batch(501, []))
     assert new.keys == 0
 

@@ -53,7 +53,6 @@ async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members,
         await kv.backup(tmp_path / "monday.db")
     shutil.rmtree(tmp_path / "data")
     monkeypatch.setenv("TOKEN", "second")
-    monkeypatch.setenv("REVISION", "1800000000000000")
     for number in (1, 2, 3):
         command = await asyncio.create_subprocess_shell(
             example("docs/repairs.md", "paxoskv restore", number), cwd=tmp_path

@@ -6,6 +6,7 @@ import asyncio
 import dataclasses
 import shutil
 import sys
+import time
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -16,7 +17,6 @@ from paxoskv.cli.security.certificate_authority import Authority
 from paxoskv.client.admin.members import ADD, MOVE, change
 from paxoskv.embedded import node_supervisor
 from paxoskv.storage.lockfile import holder
-from tests.backup.making import FIRST_REVISION
 from tests.certificates import Certificates
 from tests.embedded.conftest import PATIENCE_S
 from tests.support import eventually
@@ -153,19 +153,12 @@ async def test_a_wiped_majority_waits_and_a_backup_restores_it(replicas: Replica
     await replicas.stop(0, 1, 2, wipe=True)
     cluster = ",".join(f"{node}={address}" for node, address in enumerate(replicas.members[:3], start=1))
     for index in range(3):
-        flags = (
-            "--node",
-            str(index + 1),
-            "--cluster",
-            cluster,
-            "--cluster-token",
-            "second",
-            f"--revision={FIRST_REVISION}",
-            "--allow-low-revision",
-        )
+        flags = "--node", str(index + 1), "--cluster", cluster, "--cluster-token", "second"
         await replicas.command("restore", backup, "--dir", replicas.root / str(index), *flags)
+    restored_us = time.time_ns() // 1000
     await replicas.start(0, 1, 2)
     assert (await replicas.kv[1].get("k")).value == b"kept"
+    assert (await replicas.kv[2].put("token", "")).revision > restored_us
     await replicas.stop(0, wipe=True)
     await replicas.start(0)
     await replicas.voters_become(0, 2, 3, 4)

@@ -124,7 +124,14 @@ def command(random: Random, header: tuple[int, int, int], slot: int) -> bytes:
         commands.keep_alive([any_lease(random) for _ in range(random.randint(1, 3))]),
         commands.revoke(*header, any_lease(random)),
         pack((commands.GRANT_WITH, *header, 60, random.choice([0, any_lease(random)]), random.randrange(2))),
-        random.choice([commands.compact(*header, random.randrange(60)), commands.extend(), commands.resume(slot, 7)]),
+        random.choice(
+            [
+                commands.compact(*header, random.randrange(60)),
+                commands.extend(),
+                commands.resume(slot, 7),
+                commands.finish_restore(10**15),
+            ]
+        ),
         commands.put(*header, key(random), value(random), random.randint(1, 12)),
     ]
     return random.choice(choices)

@@ -134,6 +134,7 @@ class Life:
             random.choice(
                 (
                     commands.extend(),
+                    commands.finish_restore(random.choice((0, 10**15, 1 << 60))),
                     commands.resume(machine.applied_slot, random.choice((0, 5, 100_000))),
                     commands.change_members(random.choice((last, last, 9)), random.randrange(4), members(random)),
                 )

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import secrets
-import time
 from collections.abc import Callable, Coroutine
 from functools import partial
 from pathlib import Path
@@ -13,7 +12,7 @@ from typing import Any
 
 import click
 
-from paxoskv.backup.first_revision import UnsafeRevision, first_revision
+from paxoskv.backup.first_revision import first_revision
 from paxoskv.backup.reader import Backup
 from paxoskv.backup.restore import found_node, whole_or_nothing
 from paxoskv.cli.backups.error_messages import opened
@@ -25,15 +24,13 @@ from paxoskv.cli.common.signals import interruptible
 from paxoskv.cli.local import create_and_preflight, directory_layout as files
 from paxoskv.client_config.choices import BASE_PORT_MAX, BASE_PORT_MIN, DEFAULT_DIRECTORY, NODES_MAX
 from paxoskv.internal.command_lines import command_line
+from paxoskv.kv.command_schema import RESTORED_REVISION_MAX
 from paxoskv.node.config import ConfigError, NodeConfig, load
 from paxoskv.node.process.founding_record import RESTORED_NAME, save_charter
 
 COMMAND = "paxoskv restore"
 
 DEFAULT_TOKEN = NodeConfig.__dataclass_fields__["cluster_token"].default
-
-REVISION_MAX = 1 << 60
-"""Lease numbers start at the revision too, and those from 2**62 on mean a key's own TTL."""
 
 
 @click.command("restore")
@@ -54,15 +51,10 @@ REVISION_MAX = 1 << 60
 @click.option("--cluster-token", metavar="TOKEN", help="Single node: a new token, the same for all members.")
 @click.option(
     "--revision",
-    type=click.IntRange(1, REVISION_MAX),
+    type=click.IntRange(0, RESTORED_REVISION_MAX),
+    default=0,
     metavar="N",
-    help="The new cluster's first revision, the same for all members (default: the time in microseconds).",
-)
-@click.option(
-    "--allow-low-revision",
-    "may_be_low",
-    is_flag=True,
-    help="Accept a --revision below the backup's time in microseconds. No earlier cluster may have reached it.",
+    help="A lower bound for the new cluster's revision, the same for all members. Only a wrong clock calls for it.",
 )
 @click.option("--without-users", is_flag=True, help="Omit users and roles, so that all clients have full access.")
 @output_option
@@ -73,8 +65,7 @@ def restore_command(
     nodes: int | None,
     base_port: int | None,
     file: Path | None,
-    revision: int | None,
-    may_be_low: bool,
+    revision: int,
     without_users: bool,
     **founder: str | None,
 ) -> int:
@@ -83,15 +74,11 @@ def restore_command(
     A FILE of - is standard input. The new cluster refuses nodes and clients of the old one.
 
     \b
-      paxoskv restore FILE --dir D                    3 nodes on this machine: then `paxoskv cluster up --dir D`
-      paxoskv restore FILE --config F --revision N    a single node: then `paxoskv node --config F`
+      paxoskv restore FILE --dir D       3 nodes on this machine: then `paxoskv cluster up --dir D`
+      paxoskv restore FILE --config F    a single node: then `paxoskv node --config F`
 
-    Client sessions are not restored. Leases keep their remaining time. The revision starts at the time in microseconds,
-    so new fencing tokens are higher than all earlier ones. Nodes that are restored one by one need the same number.
-    Compute it once for each restore:
-
-    \b
-      N=$(date +%s)000000
+    Client sessions are not restored. Leases keep their remaining time. Before the first write, the leader raises the
+    revision to its time in microseconds. If its clock is correct, new fencing tokens are higher than all earlier ones.
 
     See `paxoskv docs backup`.
     """
@@ -103,15 +90,13 @@ def restore_command(
     with interruptible(), opened(path, "restore") as backup:
         if is_founder:
             config = _founder(backup, {"dir": None if directory is None else str(directory), **founder}, file)
-            first = _first_revision(backup, revision, may_be_low, is_whole_cluster=len(config.cluster) == 1)
             with whole_or_nothing(config.directory, COMMAND):
-                asyncio.run(_found(backup, without_users, first, [], config))
+                asyncio.run(_found(backup, without_users, revision, [], config))
                 save_charter(config.directory / RESTORED_NAME, config)
             made, what = {"directory": str(config.directory), "node": config.node}, f"node {config.node}"
             following = "when all nodes are restored, start them without --bootstrap"
         else:
-            first = _first_revision(backup, revision, may_be_low, is_whole_cluster=True)
-            found = partial(_found, backup, without_users, first, [])
+            found = partial(_found, backup, without_users, revision, [])
             layout = _local(directory or Path(DEFAULT_DIRECTORY), nodes, base_port, found)
             config = create_and_preflight.read_config(layout, 1)
             count = len(layout.nodes)
@@ -120,21 +105,13 @@ def restore_command(
             following = f"start {'it' if count == 1 else 'them'} with: {up}"
     facts = backup.facts
     if as_json:
-        counted = {"revision": first, "keys": facts.keys, "leases": facts.leases}
+        counted = {"revision": first_revision(facts, revision), "keys": facts.keys, "leases": facts.leases}
         counted["users"] = 0 if without_users else facts.users
         print_document({**made, "cluster": config.cluster_id, **counted})
     else:
         keys = count_text(facts.keys, "key")
         click.echo(escape(f"{what} in {made['directory']} with {keys} of revision {facts.revision}; {following}"))
     return DONE
-
-
-def _first_revision(backup: Backup, chosen: int | None, may_be_low: bool, *, is_whole_cluster: bool) -> int:
-    now_us = time.time_ns() // 1000
-    try:
-        return first_revision(backup.facts, chosen, now_us, is_whole_cluster=is_whole_cluster, may_be_low=may_be_low)
-    except UnsafeRevision as error:
-        raise UsageFailure(str(error)) from None
 
 
 def _local(

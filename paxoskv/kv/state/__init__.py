@@ -3,5 +3,5 @@
 - Keys: `store`, with `range_queries`, `bulk_event_columns`, the `wait_queue_index` of locks, and the `recipe_index` of
   jobs and queues.
 - Clients: `leases`, and `sessions` with the `reply_cache` that answers retries.
-- `initial_state` describes the state before the first command.
+- `initial_state` describes the state before the first command, and `pending_raise` marks one that was restored.
 """

@@ -11,6 +11,7 @@ from paxoskv.kv import digest
 from paxoskv.kv.limits import RULES, KvLimits
 from paxoskv.kv.permissions import Permissions
 from paxoskv.kv.snapshots.snapshot import BadSnapshot
+from paxoskv.kv.state.pending_raise import PendingRaise, with_pending_raise
 
 
 class Founding(NamedTuple):
@@ -57,24 +58,26 @@ def founding_head(
     limits: KvLimits,
     slot: int,
     now_ms: int,
-    counted: tuple[int, int, int],
+    revision: int,
+    pending: PendingRaise,
     contents: int,
     leases: int,
     rights: Permissions,
     set_limits: Iterable[int] = (),
 ) -> dict[str, Any]:
-    """Return the head, for `compose`, of the initial state of a new cluster.
+    """Return the head, for `compose`, of the initial state of a restored cluster.
 
-    counted: the revision, and the numbers of the newest lease and the newest session.
+    revision: also the number of the newest lease and of the newest session. pending: the raise that they all await.
     contents, leases: the digests of all records and of all leases.
     set_limits: those that the state has instead of `limits`. They enter the digest, so that a member is refused if an
     older version has restored it without them.
     """
-    rules, (revision, granted, opened) = digest_of_rules(limits), counted
+    rules = digest_of_rules(limits)
     history = reduce(digest.mix, set_limits, rules)
-    state = digest.of_state(rights.mixed_into(history), contents, revision, leases, granted, opened, now_ms, slot)
+    beginning = with_pending_raise(rights.mixed_into(history), pending)
+    state = digest.of_state(beginning, contents, revision, leases, revision, revision, now_ms, slot)
     head: dict[str, Any] = {"applied_slot": slot, "batch_slot": slot, "has_resumed": True, "now_ms": now_ms}
-    head |= {"revision": revision, "granted": granted, "opened": opened}
+    head |= {"revision": revision, "granted": revision, "opened": revision, "pending_raise": pending}
     return head | {"history": history, "rules": rules, "digest": state, "founding": Founding(slot, state, True)}
 
 

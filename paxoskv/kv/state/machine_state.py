@@ -29,6 +29,7 @@ from paxoskv.kv.snapshots.snapshot import (
 from paxoskv.kv.state import range_queries
 from paxoskv.kv.state.initial_state import Founding, digest_of_rules, founding_of
 from paxoskv.kv.state.leases import Leases, LeaseView
+from paxoskv.kv.state.pending_raise import PendingRaise, pending_raise_of, with_pending_raise
 from paxoskv.kv.state.sessions import Sessions
 from paxoskv.kv.state.store import Store
 from paxoskv.kv.validation import FEATURES
@@ -49,6 +50,7 @@ class MachineState:
     milestones: the digests of much older slots (see `paxoskv.kv.snapshots.past_digests`). They are saved with the
     state.
     founding: the state that the log continues. features: those that the log has used, which all members support.
+    pending_raise: set from a restore until the first leader has raised the revision, and None at all other times.
     rights: users and permissions. Every command is checked against them when it is applied. caps: see `Caps`.
     set_quota_bytes: the quota that an operator has set, or 0. It replaces that of the members.
     quota_bytes: the members' quota, as this node knows it. safe_quota_bytes: the most that every voter's memory holds.
@@ -76,6 +78,7 @@ class MachineState:
         "marks",
         "milestones",
         "now_ms",
+        "pending_raise",
         "quota_bytes",
         "rights",
         "safe_quota_bytes",
@@ -90,6 +93,7 @@ class MachineState:
         self.has_resumed = False
         self.now_ms = 0
         self.features: frozenset[str] = frozenset()
+        self.pending_raise: PendingRaise | None = None
         self.marks: dict[int, str] = {}
         self.milestones: dict[int, str] = {}
         self._limits = limits
@@ -207,6 +211,8 @@ class MachineState:
             head |= {"caps": self.caps, "paused_until_ms": self._leases.paused_until_ms}
         if self.set_quota_bytes:
             head["quota"] = self.set_quota_bytes
+        if self.pending_raise is not None:
+            head["pending_raise"] = self.pending_raise
         if store.history.cutoffs:
             head["cutoffs"] = tuple(store.history.cutoffs)
         return Snapshot(head, store, self._leases, self._sessions, self._members, self.rights, form)
@@ -235,6 +241,7 @@ class MachineState:
                 setattr(self, name, head[name])
             self._applied_digest = head["history"]
             self.features = frozenset(head.get("features", ()))
+            self.pending_raise = pending_raise_of(head)
             if self.digest() != head["digest"]:
                 raise BadSnapshot(f"its digest is {shown(head['digest'])}, that of its contents {self.digest()}")
             self.caps = Caps(*head.get("caps", self.caps))
@@ -330,8 +337,8 @@ class MachineState:
         return digest.of_state(self._beginning(), *numbers)
 
     def _beginning(self) -> int:
-        """Return the digest of all that was applied, and of users and roles."""
-        return self.rights.mixed_into(self._applied_digest)
+        """Return the digest of all that was applied, of users and roles, and of a pending raise."""
+        return with_pending_raise(self.rights.mixed_into(self._applied_digest), self.pending_raise)
 
 
 class _DroppedStore(Store):

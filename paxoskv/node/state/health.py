@@ -1,4 +1,4 @@
-"""Whether a node is healthy: the problems of its disk, its journal and its state."""
+"""Whether a node is healthy: the problems of its disk, its journal, its state and its clock."""
 
 from __future__ import annotations
 
@@ -64,7 +64,9 @@ class Health:
         divergence: Divergence,
         transfer: StateTransfer,
         sync_s: Callable[[], float],
+        clock_problem: Callable[[], str | None],
     ) -> None:
+        self._clock_problem = clock_problem
         self._sync_s = sync_s
         self._checkpointer = checkpointer
         self._divergence = divergence
@@ -134,7 +136,7 @@ class Health:
         A leader needs no vote of its own while a quorum of followers votes. It then stays healthy although its disk
         hangs.
         """
-        if problem := self._writer.stalled or self._writer.held_back or self._transfer.problem:
+        if problem := self._writer.stalled or self._writer.held_back or self._transfer.problem or self._clock_problem():
             return problem
         if self._syncs.is_hung and (self._replica.role is not Role.LEADER or self._proposals.is_hung):
             return f"the disk hangs: no sync has ended for {self._syncs.seconds:.0f} s"

@@ -1,27 +1,29 @@
-"""A restored cluster starts above every revision that was issued, or `restore` refuses and creates nothing."""
+"""No restore repeats a fencing token: `restore` reads no clock, and the first leader raises the revision (P87)."""
 
 from __future__ import annotations
 
 import asyncio
-import os
-import re
 import time
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import paxoskv
+from paxoskv.backup.first_revision import first_revision, pending_raise
 from paxoskv.backup.schema import BackupMetadata
 from paxoskv.node.config import NodeConfig
-from tests.backup.making import machine_of, sent, write
+from paxoskv.node.keys import restore_raise
+from tests.backup.making import FIRST_REVISION, machine_of, sent, write
 from tests.cli.conftest import PATIENCE_S, Call
 from tests.nodes import running
-from tests.support import LOOPBACK, PortLease
+from tests.support import LOOPBACK, PortLease, eventually
+from tests.web import nodes as web
 
-LOCAL = ("--nodes", "1")
-ONLY_MEMBER = ("--node", "1", "--cluster", "1=app-1:7401", "--cluster-token", "new")
-ONE_OF_TWO = ("--node", "2", "--cluster", "1=app-1:7401,2=app-2:7401", "--cluster-token", "new")
-EVERY_WAY = pytest.mark.parametrize("way", [LOCAL, ONLY_MEMBER, ONE_OF_TWO], ids=["local", "only member", "one of two"])
+CLUSTER_OF_TWO = ("--cluster", "1=app-1:7401,2=app-2:7401", "--cluster-token", "new")
+PUT = {"key": "aw==", "value": "dg=="}
 
 
 @pytest.fixture(autouse=True)
@@ -32,65 +34,24 @@ def facts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> BackupMetadata:
     return write(folder / "backup", sent(machine_of(1))).facts
 
 
-def now_us() -> int:
-    return time.time_ns() // 1000
+@pytest.fixture
+def restore(call: Call, ports: PortLease):
+    """A function that restores a file as the only node of a new cluster, and returns the node's configuration."""
+
+    def restore_as(name: str, file: str = "backup", *flags: str) -> NodeConfig:
+        peer, client, http = (f"{LOOPBACK}:{port}" for port in ports.take(3))
+        founder = ("--node", "1", "--cluster", f"1={peer}", "--cluster-token", name)
+        outcome = call("restore", file, "--dir", name, *founder, *flags)
+        assert (outcome.code, outcome.err) == (0, "")
+        config = NodeConfig(node=1, directory=Path(name), cluster={1: peer}, cluster_token=name, listen_client=client)
+        return replace(config, listen_http=http, election_timeout_s=PATIENCE_S)
+
+    return restore_as
 
 
-@pytest.mark.parametrize("way", [LOCAL, ONLY_MEMBER], ids=["local", "only member"])
-def test_a_whole_cluster_starts_at_the_time_in_microseconds(call: Call, way) -> None:
-    before_us = now_us()
-    outcome = call("restore", "backup", "--dir", "new", *way, "-o", "json")
-    assert before_us <= outcome.document["revision"] <= now_us()
-    assert outcome.err == ""
-
-
-def test_one_of_several_nodes_needs_a_revision_and_the_error_gives_one(call: Call) -> None:
-    before_us = now_us()
-    refused = call("restore", "backup", "--dir", "new", *ONE_OF_TWO)
-    assert (refused.code, os.listdir()) == (2, ["backup"])
-    assert "$(date +%s)000000 once" in refused.err
-    (revision,) = re.findall(r"--revision (\d+) for this node and all others", refused.err)
-    assert before_us <= int(revision) <= now_us()
-    assert call("restore", "backup", "--dir", "new", *ONE_OF_TWO, "--revision", revision).err == ""
-    assert call("inspect", "new", "-o", "json").document["revision"] == int(revision)
-
-
-@EVERY_WAY
-def test_a_clock_behind_the_time_of_the_backup_is_refused(call: Call, facts, monkeypatch, way) -> None:
-    monkeypatch.setattr(time, "time_ns", lambda: facts.taken_at_us * 1000 - 1)
-    refused = call("restore", "backup", "--dir", "new", *way)
-    assert (refused.code, os.listdir()) == (2, ["backup"])
-    assert re.search(f"clock is behind the backup's time, {re.escape(facts.taken_at)}.* --revision", refused.err)
-    assert call("restore", "backup", "--dir", "new", *way, "--revision", str(facts.taken_at_us)).code == 0
-
-
-@EVERY_WAY
-def test_a_clock_behind_the_revision_of_the_backup_is_refused(call: Call, way) -> None:
-    future = 2 * now_us()
-    assert call("restore", "backup", "--dir", "first", *ONLY_MEMBER, "--revision", str(future)).code == 0
-    assert call("recover", "first", "recovered").code == 0
-    way = [word.replace("new", "newer") for word in way]
-    refused = call("restore", "recovered", "--dir", "second", *way)
-    assert (refused.code, os.path.exists("second")) == (2, False)
-    assert re.search(f"clock is behind the backup's revision, {future}.* --revision", refused.err)
-
-
-@EVERY_WAY
-def test_a_revision_that_the_backup_has_reached_is_refused(call: Call, facts, way) -> None:
-    refused = call("restore", "backup", "--dir", "new", *way, "--revision", str(facts.revision), "--allow-low-revision")
-    assert (refused.code, os.listdir()) == (2, ["backup"])
-    assert f"--revision must be above {facts.revision}" in refused.err
-
-
-@EVERY_WAY
-def test_a_revision_below_the_time_of_the_backup_is_refused_unless_it_is_allowed(call: Call, facts, way) -> None:
-    for revision in (facts.revision + 1000, facts.taken_at_us - 1):
-        words = ("restore", "backup", "--dir", "new", *way, "--revision", str(revision))
-        refused = call(*words)
-        assert (refused.code, os.listdir()) == (2, ["backup"])
-        assert re.search("fencing tokens again.* --allow-low-revision", refused.err)
-    allowed = call(*words, "--allow-low-revision", "-o", "json")
-    assert (allowed.code, allowed.document["revision"], allowed.err) == (0, revision, "")
+def set_clock(monkeypatch: pytest.MonkeyPatch, time_us: int) -> None:
+    """Stop the clock that a leader reads for the raise."""
+    monkeypatch.setattr(restore_raise, "time", SimpleNamespace(time_ns=lambda: time_us * 1000))
 
 
 async def issue(config: NodeConfig) -> tuple[int, int]:
@@ -104,16 +65,124 @@ async def issue(config: NodeConfig) -> tuple[int, int]:
         return lock.token, lease.id
 
 
-def test_no_restore_repeats_a_token_or_a_lease_whichever_backup_it_uses(call: Call, ports: PortLease) -> None:
+def test_nodes_that_are_restored_at_different_times_get_the_same_state(call: Call, facts, monkeypatch) -> None:
+    found = []
+    for node, time_ns in (("1", 0), ("2", 2 * time.time_ns())):
+        monkeypatch.setattr(time, "time_ns", lambda time_ns=time_ns: time_ns)
+        made = call("restore", "backup", "--dir", node, "--node", node, *CLUSTER_OF_TWO, "-o", "json")
+        assert (made.code, made.document["revision"]) == (0, facts.taken_at_us)
+        found.append(call("inspect", node, "-o", "json").document["digest"])
+    assert found[0] == found[1]
+
+
+@pytest.mark.parametrize("highest", ["taken_at_us", "revision", "leases_granted", "sessions_opened"])
+def test_the_clock_or_the_chosen_revision_has_to_be_past_all_that_the_backup_has_reached(facts, highest) -> None:
+    if highest != "taken_at_us":
+        facts = replace(facts, **{highest: FIRST_REVISION})
+    reached = getattr(facts, highest)
+    for chosen in (0, 1, reached):
+        pending = pending_raise(facts, chosen)
+        assert first_revision(facts, chosen) == reached
+        assert (pending.accepts(reached), pending.accepts(reached + 1)) == (False, True)
+    assert first_revision(facts, reached + 1) == reached + 1
+    assert pending_raise(facts, reached + 1).accepts(1)
+
+
+@pytest.mark.parametrize("has_revision", [False, True], ids=["no revision", "always the same revision"])
+def test_no_restore_repeats_a_token_or_a_lease_whichever_backup_it_uses(call: Call, restore, has_revision) -> None:
     """`recovered` comes from a cluster that was itself restored a moment before."""
+    flags = [f"--revision={time.time_ns() // 1000}"] if has_revision else []
     issued = []
     for name, file in (("a", "backup"), ("b", "backup"), ("c", "recovered"), ("d", "recovered"), ("e", "backup")):
-        peer, client = (f"{LOOPBACK}:{port}" for port in ports.take(2))
-        founder = ("--node", "1", "--cluster", f"1={peer}", "--cluster-token", name)
-        assert call("restore", file, "--dir", name, *founder).code == 0
-        config = NodeConfig(node=1, directory=Path(name), cluster={1: peer}, cluster_token=name, listen_client=client)
-        issued.append(asyncio.run(issue(config)))
+        issued.append(asyncio.run(issue(restore(name, file, *flags))))
         if name == "b":
             assert call("recover", name, "recovered").code == 0
     for numbers in zip(*issued, strict=True):
         assert list(numbers) == sorted(set(numbers))
+
+
+def test_the_clock_counts_at_the_first_start_and_never_again(restore, monkeypatch) -> None:
+    config = restore("a")
+    set_clock(monkeypatch, FIRST_REVISION)
+    first, _ = asyncio.run(issue(config))
+    set_clock(monkeypatch, 2 * FIRST_REVISION)
+    second, _ = asyncio.run(issue(config))
+    assert FIRST_REVISION < first < second < FIRST_REVISION + 1000
+
+
+@pytest.mark.parametrize("is_clock_right", [True, False])
+def test_a_chosen_revision_is_a_lower_bound_and_stands_in_for_a_wrong_clock(restore, monkeypatch, is_clock_right):
+    if not is_clock_right:
+        set_clock(monkeypatch, 1)
+    issued = asyncio.run(issue(restore("a", "backup", f"--revision={FIRST_REVISION}")))
+    assert all(FIRST_REVISION < number < FIRST_REVISION + 1000 for number in issued)
+
+
+def test_recover_keeps_the_lower_bound_of_a_directory_that_has_never_run(call: Call, restore) -> None:
+    restore("a", "backup", f"--revision={FIRST_REVISION}")
+    assert call("recover", "a", "recovered").code == 0
+    config = restore("b", "recovered")
+
+    async def error() -> str:
+        async with running(config) as node:
+            return (await node.status())["error"]
+
+    assert f"--revision above {FIRST_REVISION}" in asyncio.run(error())
+
+
+def test_behind_the_backup_every_port_refuses_until_the_clock_is_corrected(restore, facts, monkeypatch) -> None:
+    config = restore("a")
+    set_clock(monkeypatch, facts.taken_at_us - 10**7)
+
+    async def first_event(kv: paxoskv.Client) -> bytes:
+        async with kv.watch("k") as watch:
+            await kv.put("k", "seen")
+            return (await anext(aiter(watch))).key
+
+    async def check(visitor: web.Visitor, kv: paxoskv.Client) -> None:
+        async def is_unhealthy() -> bool:
+            return not (await kv.status())["healthy"]
+
+        await eventually(is_unhealthy, PATIENCE_S)
+        status = await kv.status()
+        assert (status["can_write"], await visitor.is_ready()) == (False, False)
+        assert "the clock of its leader is 10 s behind the backup" in status["error"]
+        hasty = kv.with_timeout(0.5)
+
+        async def put_by_etcd() -> int:
+            async with visitor.session.post("/v3/kv/put", json=PUT) as response:
+                return response.status
+
+        async def is_told_why(attempt) -> bool:
+            """After a stall, a call may time out before it has the node's answer."""
+            with pytest.raises(paxoskv.Unavailable) as refused:
+                await attempt()
+            return "correct the leader's clock" in str(refused.value)
+
+        by_etcd = asyncio.create_task(put_by_etcd())
+        for attempt in (
+            lambda: hasty.put("k", "v"),
+            lambda: hasty.get("k"),
+            lambda: hasty.lease(60).__aenter__(),
+            lambda: hasty.watch("k").__aenter__(),
+        ):
+            await eventually(partial(is_told_why, attempt), PATIENCE_S)
+        assert await by_etcd == 503
+        assert (await kv.get("k", consistency="stale")).revision == status["revision"]
+
+        watching = asyncio.create_task(first_event(kv))
+        await asyncio.sleep(0)
+        set_clock(monkeypatch, FIRST_REVISION)
+        assert await watching == b"k"
+        assert await put_by_etcd() == 200
+        assert (await kv.get("k")).entry.created > FIRST_REVISION
+        assert (await kv.status())["healthy"]
+
+    async def run() -> None:
+        async with (
+            web.running(config, is_ready=False) as visitor,
+            paxoskv.connect(config.listen_client, timeout_s=PATIENCE_S) as kv,
+        ):
+            await check(visitor, kv)
+
+    asyncio.run(run())

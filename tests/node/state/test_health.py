@@ -57,7 +57,14 @@ class HealthHarness:
         self.transfer = SimpleNamespace(problem=None)
         writer, scrubber = cast(JournalWriter, self.rest), cast(Scrubber, self.rest)
         self.health = Health(
-            self.replica, writer, scrubber, self.checkpointer, divergence, self.transfer, lambda: self.sync_s
+            self.replica,
+            writer,
+            scrubber,
+            self.checkpointer,
+            divergence,
+            self.transfer,
+            lambda: self.sync_s,
+            lambda: None,
         )
 
     def status(self) -> dict[str, Any]:

@@ -253,6 +253,8 @@ class Model:
             if not self.revision:
                 self._keep({})
             return self._reply(replies.APPLIED)
+        if command.op == commands.FINISH_RESTORE:  # The model begins empty, so it has no restore to finish.
+            return self._reply(replies.APPLIED)
         if command.op == commands.EXTEND:
             return self._reply(replies.APPLIED, len(self._renew(self.leases.alive)))
         if isinstance(command, command_schema.Resume):
