@@ -21,6 +21,9 @@ from tests.support import SESSION_VARIABLE
 
 HERE = Path(__file__).parent
 
+REMOVED_FLAGS = {"paxoskv restore": {"--allow-low-revision"}}
+"""These are gone on purpose, and the changelog has the upgrade step. A low `--revision` is only a lower bound."""
+
 Surfaces = tuple[dict[str, Any], dict[str, Any]]
 
 
@@ -52,7 +55,7 @@ def test_every_command_flag_and_setting_is_there(surfaces: Surfaces) -> None:
     missing = {
         command: set(flags) - set(today["commands"].get(command, ())) for command, flags in released["commands"].items()
     }
-    assert {command: flags for command, flags in missing.items() if flags} == {}
+    assert {command: flags for command, flags in missing.items() if flags} == REMOVED_FLAGS
     assert set(released["commands"]) - set(today["commands"]) == set()
     assert set(released["settings"]) - set(today["settings"]) == set()
 
