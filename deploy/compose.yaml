@@ -37,7 +37,7 @@
 #     sync
 #     podman volume rm --force deploy_node1 deploy_node2 deploy_node3
 #     echo PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16) >> .env
-#     for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n --revision ${now}000000 < monday.db; done
+#     for n in 1 2 3; do podman compose run --rm -T node$n restore - --node $n < monday.db; done
 #     podman compose up -d --wait
 #   )
 #

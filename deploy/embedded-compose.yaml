@@ -32,10 +32,10 @@
 #
 # Restore the backup monday.db. Any old data stays on the volumes, as /data/old-TIME:
 #   docker compose down
-#   token=$(openssl rand -hex 16) revision=$(date +%s)000000
+#   token=$(openssl rand -hex 16)
 #   for n in 0 1 2; do
 #     docker compose run --rm -T app-$n sh -ec "test ! -e /data/node || mv /data/node /data/old-$(date +%s)
-#       paxoskv restore - --dir /data/node --node $((n + 1)) --cluster-token $token --revision $revision \
+#       paxoskv restore - --dir /data/node --node $((n + 1)) --cluster-token $token \
 #         --cluster 1=app-0:7401,2=app-1:7401,3=app-2:7401" < monday.db
 #   done
 #   docker compose up --wait

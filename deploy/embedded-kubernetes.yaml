@@ -33,13 +33,12 @@
 #
 # Restore monday.db. In a new Kubernetes cluster, found an empty cluster as above first. While the config map
 # exists, the pods wait in their container `restore`. Any old data stays on the volumes, as /data/old-TIME:
-#   token=$(openssl rand -hex 16) revision=$(date +%s)000000
+#   token=$(openssl rand -hex 16)
 #   kubectl create configmap app-restoring --from-literal=RESTORING=true && kubectl delete pod -l app=app
 #   for n in 0 1 2; do
 #     until kubectl exec app-$n -c restore -- true; do sleep 2; done
 #     kubectl exec app-$n -c restore -- sh -c 'test ! -e /data/node || mv /data/node /data/old-$(date +%s)'
-#     kubectl exec app-$n -c restore -i -- paxoskv restore - --node $((n + 1)) \
-#       --cluster-token $token --revision $revision < monday.db
+#     kubectl exec app-$n -c restore -i -- paxoskv restore - --node $((n + 1)) --cluster-token $token < monday.db
 #   done
 # When all restores have succeeded, start the pods:
 #   kubectl delete configmap app-restoring && kubectl delete pod -l app=app

@@ -53,11 +53,10 @@
 #   kubectl delete secret paxoskv-token --ignore-not-found
 #   kubectl create secret generic paxoskv-token --from-literal=PAXOSKV_CLUSTER_TOKEN=$(openssl rand -hex 16)
 #   kubectl create configmap paxoskv-restoring --from-literal=RESTORING=true && kubectl delete pod -l app=paxoskv
-#   revision=$(date +%s)000000
 #   for n in 0 1 2; do
 #     until kubectl exec paxoskv-$n -c restore -- true; do sleep 2; done
 #     kubectl exec paxoskv-$n -c restore -- sh -c 'test ! -e /data/node || mv /data/node /data/old-$(date +%s)'
-#     kubectl exec paxoskv-$n -c restore -i -- paxoskv restore - --node $((n + 1)) --revision $revision < monday.db
+#     kubectl exec paxoskv-$n -c restore -i -- paxoskv restore - --node $((n + 1)) < monday.db
 #   done
 # When all three restores have succeeded, start the pods:
 #   kubectl delete configmap paxoskv-restoring && kubectl delete pod -l app=paxoskv

@@ -142,7 +142,6 @@ as_root backup "$directory/backup.db" >/dev/null
 client put guests/greeting "after the backup" >/dev/null
 stop TERM 2 4
 export PAXOSKV_ENDPOINTS=$endpoints
-revision=$(date +%s)000000
 for node in 1 2 3; do
     cat >"$directory/node$node.toml" <<END
 node = $node
@@ -153,7 +152,7 @@ tls_ca = "$certificates/ca.pem"
 tls_cert = "$certificates/node-$node.pem"
 tls_key = "$certificates/node-$node.key"
 END
-    paxoskv restore "$directory/backup.db" --config "$directory/node$node.toml" --revision "$revision" >/dev/null
+    paxoskv restore "$directory/backup.db" --config "$directory/node$node.toml" >/dev/null
     start "$node" --config "$directory/node$node.toml"
 done
 eventually "three new nodes, restored from a backup, are healthy" client doctor

@@ -40,9 +40,11 @@ back_up_and_restore() {  # the name of the StatefulSet
     source fetch.sh
     prints 600 stat -c %a monday.db
     source restore.sh
+    local restored_us
+    restored_us=$(date +%s)000000
     source start.sh
     prints hello client get greeting
-    (($(client incr restores -o json | grep -oP '"revision": ?\K\d+') > revision))
+    (($(client incr restores -o json | grep -oP '"revision": ?\K\d+') > restored_us))
     echo "ok  $1: a backup of the CronJob is restored on two new volumes and an old one"
 }
 

@@ -17,7 +17,7 @@ FROM_THE_MANUAL = {
     "draw.sh": ("backup.md", "> restore.env"),
     "restore.sh": ("backup.md", "source restore.env"),
     "serve.py": ("embedding.md", '"/var/lib/app"'),
-    "draw-embedded.sh": ("repairs.md", "REVISION="),
+    "draw-embedded.sh": ("repairs.md", "echo TOKEN="),
     "restore-embedded.sh": ("repairs.md", "paxoskv restore"),
 }
 

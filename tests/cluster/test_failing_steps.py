@@ -138,7 +138,7 @@ def test_a_directory_that_was_moved_away_outlasts_a_failed_restore_of_its_node(t
     terminal.start()
     terminal.run("paxoskv cluster down", "mkdir kept", "mv .paxoskv/node1/* kept", TRUNCATE)
     restore = shown("docs/repairs.md", "paxoskv restore").replace("/var/lib/app", ".paxoskv/node1")
-    assert terminal.paste(f"N=1 TOKEN=second REVISION=1800000000000000\n{restore}").returncode == 5
+    assert terminal.paste(f"N=1 TOKEN=second\n{restore}").returncode == 5
     terminal.run("mv kept/* .paxoskv/node1", "paxoskv cluster start 1")
     assert terminal.written() == "later"
 

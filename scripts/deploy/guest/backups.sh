@@ -111,7 +111,7 @@ embedded_nodes() (
     umount /srv/{1,2,3}
     format_volumes new
     local $(source draw-embedded.sh)
-    for N in 1 2 3; do as_replica --wait -E "TOKEN=$TOKEN" -E "REVISION=$REVISION" sh -e restore-embedded.sh; done
+    for N in 1 2 3; do as_replica --wait -E "TOKEN=$TOKEN" sh -e restore-embedded.sh; done
     start_replicas
     prints embedded client get greeting
     eventually finds_three_nodes paxoskv doctor

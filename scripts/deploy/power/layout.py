@@ -12,8 +12,6 @@ FIRST, RESTORED = "first", "restored"
 """The tokens of the cluster that is bootstrapped, and of the one that is restored from its last backup."""
 ALONE = "alone"
 """The token with which each founder is a cluster of its own."""
-RESTORED_REVISION = 1 << 52
-"""Where the restored cluster starts. It is not the time, because a replay must repeat the recorded restore exactly."""
 SLOW_TIMERS = {"heartbeat_s": 0.5, "election_timeout_s": 8.0, "election_jitter_s": 4.0}
 """An emulated leader can be busy for seconds, while the clock of an idle follower runs at full speed."""
 
@@ -60,7 +58,7 @@ def replace_command(timeout_s: float) -> str:
 def restore_command(backup: str, node: int) -> str:
     """Return the command that restores a node."""
     founder = f"--dir {directory(RESTORED, node)} {_founder(RESTORED, node)}"
-    return f"restore {backup} {founder} --revision {RESTORED_REVISION}"
+    return f"restore {backup} {founder}"
 
 
 def _founder(token: str, node: int) -> str:
