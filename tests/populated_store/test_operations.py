@@ -129,8 +129,8 @@ def with_steps(command: command_schema.Command) -> Iterator[command_schema.Comma
 def test_the_log_has_every_kind_of_command(lived):
     kinds = {step.op for command in lived.log for step in with_steps(command)}
     kinds |= {commands.ON_BEHALF for command in lived.log if command.user}
-    assert command_schema.KINDS.keys() - kinds == {commands.EXTEND}, (
-        "only a cluster with a member of the first release logs it"
+    assert command_schema.KINDS.keys() - kinds == {commands.EXTEND, commands.FINISH_RESTORE}, (
+        "only a cluster with a member of the first release logs the one, and only a restored cluster the other"
     )
     assert {
         one.action[0] for one in lived.log if isinstance(one, command_schema.AuthCommand)
@@ -164,6 +164,7 @@ NOT_STORED = {
 
 UNUSED = {
     "Machine.founding",  # only `restore` changes it, and `check_restored` takes that through a checkpoint
+    "Machine.pending_raise",  # only `restore` sets it, and `check_restored` starts from such a checkpoint
     "Store.cutoff",  # it lasts for a few slots, and stays in `History.cutoffs`
     "Leases.paused_until_ms",  # it needs 50,000 leases that are due in one election
 }
