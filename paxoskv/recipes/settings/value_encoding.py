@@ -23,6 +23,7 @@ from typing import Any, Literal, get_args
 import msgspec
 
 from paxoskv.client.codecs import name_of
+from paxoskv.internal.input_hints import unique_fields
 from paxoskv.recipes.settings import models, plain
 from paxoskv.recipes.settings.scalar_parsing import ADDRESSES, FROM_TEXT
 from paxoskv.recipes.settings.shapes import MISSING, Path, Rejected, Shape
@@ -123,7 +124,8 @@ def to_json(value: Any, is_pydantic: bool) -> Any:
     if isinstance(value, Mapping):
         names = (to_json(name, is_pydantic) for name in value)
         texts = (name if isinstance(name, str) else json.dumps(name) for name in names)
-        return {name: to_json(part, is_pydantic) for name, part in zip(texts, value.values(), strict=True)}
+        parts = (to_json(part, is_pydantic) for part in value.values())
+        return unique_fields([*zip(texts, parts, strict=True)])
     shape = Shape(type(value), is_pydantic)
     if shape.fields is not None:
         return _object(shape, value)
