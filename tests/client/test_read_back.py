@@ -15,14 +15,13 @@ from datetime import UTC, date, datetime, timedelta, tzinfo
 from decimal import Decimal
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, TypedDict
 from uuid import UUID
 
 import msgspec
 import pydantic
 import pytest
 from pydantic import BaseModel, Field
-from typing_extensions import TypedDict
 
 from paxoskv import BadRequest
 from paxoskv.client.codecs import to_codec
