@@ -10,7 +10,8 @@ import pytest
 
 from paxoskv import JSON, BadRequest, InvalidValue
 from paxoskv.client.codecs import to_codec
-from paxoskv.client.typed import TypedStore, is_data
+from paxoskv.client.data_keys import is_of_recipe
+from paxoskv.client.typed import TypedStore
 
 pytestmark = pytest.mark.core
 
@@ -53,14 +54,14 @@ KINDS = ("barrier", "election", "job", "job.done", "lock", "partitioner", "queue
 @pytest.mark.parametrize("kind", KINDS)
 async def test_the_keys_of_a_recipe_are_data_only_for_a_reader_that_names_their_directory(kv, kind):
     def is_shown(scope, prefix):
-        return is_data(kv.scoped(scope), prefix, f"a/.{kind}/1".removeprefix(scope).encode(), None)
+        return not is_of_recipe(kv.scoped(scope), prefix, f"a/.{kind}/1".removeprefix(scope).encode())
 
     assert not any(is_shown(*where) for where in [("", None), ("", "a/."), ("a/", ""), ("a", f"/.{kind[:-1]}")])
     assert all(is_shown(*where) for where in [("", f"a/.{kind}"), ("a/", f".{kind}/"), (f"a/.{kind}/", None)])
-    assert all(is_data(kv, None, key.encode(), None) for key in (f"a/.{kind}", f"a.{kind}/1", f"a/.{kind}s/1"))
+    assert not any(is_of_recipe(kv, None, key.encode()) for key in (f"a/.{kind}", f"a.{kind}/1", f"a/.{kind}s/1"))
 
 
-async def test_a_key_that_is_named_after_its_lease_is_data_only_with_a_value(kv):
+async def test_a_key_that_is_named_after_its_lease_is_json_only_with_a_value(kv):
     lease, view = await kv.grant(600, id=0xABC), kv.scoped("a/").typed(JSON)
     await kv.put("a/abc", "", lease=lease)
     assert [pair async for pair in view.scan()] == []
