@@ -29,12 +29,25 @@ def field_value(owner: object, name: str) -> Any:
     return stored[name] if name in stored else getattr(owner, name, MISSING)
 
 
+def pydantic_fields(kind: Any) -> dict[str, Any]:
+    """Return pydantic's own description of the fields of a model or a dataclass.
+
+    If an annotation names a class that is defined later, pydantic completes the description only at the first use.
+    """
+    is_model = hasattr(kind, "model_fields")
+    if not kind.__pydantic_complete__:
+        from pydantic.dataclasses import rebuild_dataclass
+
+        (kind.model_rebuild if is_model else partial(rebuild_dataclass, kind))(raise_errors=False)
+    return kind.model_fields if is_model else kind.__pydantic_fields__  # type: ignore[no-any-return]
+
+
 @lru_cache(maxsize=256)
 def _field_infos(kind: Any) -> Mapping[str, Any]:
     """Return pydantic's `FieldInfo` of each field that has one. Those of a plain dataclass count inside a model."""
     infos: dict[str, Any] = {}
     if hasattr(kind, "__pydantic_validator__"):
-        infos |= kind.model_fields if hasattr(kind, "model_fields") else kind.__pydantic_fields__
+        infos |= pydantic_fields(kind)
     elif dataclasses.is_dataclass(kind):
         hints = {}
         with suppress(NameError, TypeError):  # An annotation names a local class, or one that is not imported.

@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from paxoskv.client.class_fields import pydantic_fields
 from paxoskv.recipes.settings.copy_defaults import fresh
 from paxoskv.recipes.settings.shapes import (
     Default,
@@ -19,7 +20,6 @@ from paxoskv.recipes.settings.shapes import (
     Rejected,
     Shape,
     pydantic_config,
-    pydantic_fields,
 )
 
 _PROBES: WeakKeyDictionary[Shape, Any] = WeakKeyDictionary()
@@ -53,7 +53,7 @@ def build(shape: Shape, value: Any, path: Path = ()) -> Any:
     is_called = _has_sources(shape) and not path and isinstance(value, Folder)
     try:
         if is_called:  # an adapter would run the checks of such a class twice
-            return shape.bare(**inputs)
+            return shape.origin(**inputs)
         return _probe(shape).validate_python([inputs], strict=False)[0]
     except pydantic.ValidationError as error:
         first = 0 if is_called else 1
@@ -73,7 +73,7 @@ def _inputs(shape: Shape | None, value: Any, path: Path) -> Any:
 
 
 def _has_sources(shape: Shape) -> bool:
-    return hasattr(shape.bare, "settings_customise_sources")
+    return hasattr(shape.origin, "settings_customise_sources")
 
 
 class _Inputs(Exception):
@@ -91,7 +91,7 @@ def read_environment(shape: Shape) -> dict[str, Any]:
 
     if shape not in _READERS:  # the sources have no public interface, but the last validator of a class runs first
         checks: Any = {"stop_at_inputs": pydantic.model_validator(mode="wrap")(stop)}
-        _READERS[shape] = pydantic.create_model(shape.bare.__name__, __base__=shape.bare, __validators__=checks)
+        _READERS[shape] = pydantic.create_model(shape.origin.__name__, __base__=shape.origin, __validators__=checks)
     try:
         with suppress(TypeError, LookupError):  # a constructor of the program's own may need the keys
             _READERS[shape]()
@@ -108,8 +108,8 @@ def is_readable(shape: Shape) -> bool:
 
 def is_required(shape: Shape, field: Field) -> bool:
     """Whether only a key can give a model's field its value."""
-    has_own_init = getattr(shape.bare, "__pydantic_custom_init__", False)
-    return not has_own_init and bool(pydantic_fields(shape.bare)[field.attribute].is_required())
+    has_own_init = getattr(shape.origin, "__pydantic_custom_init__", False)
+    return not has_own_init and bool(pydantic_fields(shape.origin)[field.attribute].is_required())
 
 
 def has_validators(shape: Shape, field: Field) -> bool:
@@ -118,15 +118,15 @@ def has_validators(shape: Shape, field: Field) -> bool:
 
 
 def _has_own_validators(shape: Shape, field: Field) -> bool:
-    decorators = shape.bare.__pydantic_decorators__
+    decorators = shape.origin.__pydantic_decorators__
     return any(
         {field.attribute, "*"} & set(one.info.fields)
         for one in (*decorators.field_validators.values(), *decorators.validators.values())
-    ) or any(hasattr(one, "func") for one in pydantic_fields(shape.bare)[field.attribute].metadata)
+    ) or any(hasattr(one, "func") for one in pydantic_fields(shape.origin)[field.attribute].metadata)
 
 
 def _sees_inputs(shape: Shape) -> bool:
-    decorators = shape.bare.__pydantic_decorators__
+    decorators = shape.origin.__pydantic_decorators__
     checks = (*decorators.model_validators.values(), *decorators.root_validators.values())
     return any(one.info.mode != "after" for one in checks)
 
@@ -189,10 +189,10 @@ class Model:
 
     def _can_pass(self, field: Field, value: Any) -> bool:
         """Whether a field treats a value as input as it does as its default."""
-        own = pydantic_fields(self._shape.bare)[field.attribute]
+        own = pydantic_fields(self._shape.origin)[field.attribute]
         if len(field.paths[0]) > 1:
             return False
-        by_default = pydantic_config(self._shape.bare).get("validate_default")
+        by_default = pydantic_config(self._shape.origin).get("validate_default")
         if by_default if own.validate_default is None else own.validate_default:
             return True
         with suppress(Rejected):

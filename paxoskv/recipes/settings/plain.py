@@ -21,7 +21,7 @@ def accepts(shape: Shape, text: str) -> bool:
     """Whether a type has this string among its values."""
     for member in shape.members:
         with suppress(ValueError, TypeError):
-            converted(text, member.bare, strict=True)
+            converted(text, Shape(member.bare).outline, strict=True)
             return True
     return False
 
@@ -66,7 +66,8 @@ class Builder:
             key, item = shape.arguments
             names = self._each((key, name, (*path, name)) for name in value) if not key.is_any else value
             items = self._each((item, part, (*path, name)) for name, part in value.items())
-            return _constrained(shape, dict(zip(names, items, strict=True)), path)
+            mapping = frozendict if shape.origin is frozendict else dict
+            return _constrained(shape, mapping(zip(names, items, strict=True)), path)
         if shape.collection is not None and isinstance(value, list):
             return self._collection(shape, value, path)
         if shape.is_any and isinstance(value, Folder):
@@ -88,7 +89,7 @@ class Builder:
     def _union(self, shape: Shape, value: Any, path: Path) -> Any:
         if not isinstance(value, dict | list):
             with suppress(ValueError, TypeError):  # msgspec refuses unions such as `Path | str`
-                return converted(value, shape.annotation)
+                return converted(value, shape.outline)
         failures = []
         members = shape.members_for(value) if isinstance(value, Folder) else shape.members
         for member in sorted(members, key=lambda member: member.bare is not type(value)):
@@ -113,7 +114,7 @@ class Builder:
             raise Rejected(Problem(path, str(error))) from None
 
     def _object(self, shape: Shape, value: dict[str, Any], path: Path) -> Any:
-        kind, fields = shape.bare, {str(field.paths[0][0]): field for field in shape.fields or ()}
+        kind, fields = shape.origin, {str(field.paths[0][0]): field for field in shape.fields or ()}
         for name, tag in shape.tag.items():
             if value.get(name, tag) != tag:
                 raise Rejected(Problem((*path, name), f"Expected {tag!r}"))
@@ -159,10 +160,10 @@ def _constrained(shape: Shape, built: Any, path: Path) -> Any:
 def _scalar(shape: Shape, value: Any, path: Path) -> Any:
     try:
         try:
-            return converted(value, shape.annotation)
+            return converted(value, shape.outline)
         except ValueError as refusal:
             try:
-                return converted(respelled(shape.bare, value), shape.annotation)
+                return converted(respelled(shape.bare, value), shape.outline)
             except LookupError:
                 raise refusal from None
     except (ValueError, TypeError, OverflowError) as error:

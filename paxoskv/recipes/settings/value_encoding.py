@@ -147,7 +147,7 @@ def _object(shape: Shape, value: Any) -> Any:
             for folder in folders:
                 place = place.setdefault(folder, {})
             place[name] = to_json(part, shape.is_pydantic)
-    return list(found.values()) if shape.is_struct and shape.bare.__struct_config__.array_like else found
+    return list(found.values()) if shape.is_array_like else found
 
 
 def written_path(paths: tuple[Path, ...]) -> tuple[str, ...]:
