@@ -2,7 +2,7 @@
 
 A key's text has a type only together with its field, and an import knows no class. `import --whole` therefore stores a
 file as one JSON object, in the key `@json`. Each of its fields counts as a key `@json/NAME`, so that an invalid one is
-blamed alone. Any ordinary key overrides these.
+blamed alone. A table for a class in it counts as a folder of keys. Any ordinary key overrides these.
 """
 
 from __future__ import annotations

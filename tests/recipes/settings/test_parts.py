@@ -1,13 +1,16 @@
 """A bad value in a table harms no replica, and defaults do not change unnoticed."""
 
 import dataclasses
+import itertools
 import json
 import secrets
+from typing import Literal, TypedDict
 
 import pydantic
 import pytest
 
 from paxoskv import aio
+from paxoskv.recipes.settings import key_layout
 from paxoskv.recipes.settings.fields import Fields
 
 
@@ -80,14 +83,112 @@ async def test_a_new_replica_has_the_last_good_values(kv, kind, layout, bad):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-async def test_a_table_that_changes_fields_without_naming_them_gets_a_warning(kv, kind, caplog):
+async def test_a_table_in_a_whole_file_changes_only_the_fields_that_it_names(kv, kind, caplog):
+    await kv.put("web/@json", json.dumps({"db": {"pool": {"size": 3}}}))
     async with aio.Settings(kv, "web/", kind) as settings:
-        for file in tables(GOOD), {"db": {"port": 2, "host": "a"}}, {"db": {"port": 2, "pool": {"size": 3}}}:
-            await kv.put("web/@json", json.dumps(file))
-            await settings.refreshed()
-        assert settings.current.db.host == "localhost"
-    [message] = caplog.messages
-    assert "which changes 'db/host', 'db/pool/spare':" in message
+        assert dataclasses.asdict(settings.current.db) == {
+            "port": 1,
+            "host": "staging",
+            "pool": {"size": 3, "spare": 2},
+        }
+        await kv.put("web/db/port", "2")
+        assert ((await settings.refreshed()).db.port, settings.current.db.pool.size) == (2, 3)
+        await kv.put("web/db", json.dumps({"port": 5}))
+        assert (await settings.refreshed()).db.host == "localhost"
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_whole_file_gives_the_same_settings_as_a_key_for_each_value(kind):
+    for count in range(len(GOOD) + 1):
+        for values in map(dict, itertools.combinations(GOOD.items(), count)):
+            assert whole(kind, tables(values)) == Fields(kind).build(encoded(values))
+    assert whole(kind, {"db": {}}) == kind()
+
+
+def whole(kind, file):
+    return Fields(kind).build(key_layout.split(key_layout.WHOLE, json.dumps(file).encode()))
+
+
+def holding(dataclass, kind, default):
+    @dataclass
+    class Config:
+        db: kind = dataclasses.field(default_factory=default)
+
+    return Config
+
+
+@dataclasses.dataclass
+class Server:
+    host: str
+    pool: int = 5
+    limits: dict[str, int] = dataclasses.field(default_factory=dict)
+
+
+@dataclasses.dataclass
+class File:
+    path: str
+    pool: int = 1
+
+
+class Limits(TypedDict, total=False):
+    a: int
+    b: int
+
+
+def production():
+    return Server("production", 9, {"a": 1})
+
+
+@pytest.mark.parametrize("dataclass", [dataclasses.dataclass, pydantic.dataclasses.dataclass])
+@pytest.mark.parametrize(
+    ("kind", "default", "table", "expected"),
+    [
+        (dict[str, int], lambda: {"a": 1}, {"b": 2}, {"b": 2}),
+        (frozendict[str, int], lambda: frozendict(a=1), {}, frozendict()),
+        (Limits, lambda: {"a": 1}, {"b": 2}, {"b": 2}),
+        (dict[str, Server], lambda: {"a": production()}, {"a": {"host": "h"}}, {"a": Server("h")}),
+        (Server, production, {"limits": {"b": 2}}, Server("production", 9, {"b": 2})),
+        (Server | dict[str, int], lambda: {"a": 1}, {"b": 2}, {"b": 2}),
+        (Server | dict[str, int], production, {"b": 2}, {"b": 2}),
+        (Server | dict[str, int], lambda: {"a": 1}, {"pool": 2}, {"pool": 2}),
+        (Server | dict[str, int], production, {"pool": 2}, Server("production", 2, {"a": 1})),
+        (Server | None, production, None, None),
+        (Server | None, lambda: None, {"host": "h"}, Server("h")),
+        (File | Server, production, {"pool": 2, "newer": 0}, Server("production", 2, {"a": 1})),
+        (Server | File, production, {"path": "p"}, File("p", 9)),
+        (Server, lambda: 1 / 0, {"host": "h", "pool": 2, "limits": {}}, Server("h", 2)),
+    ],
+)
+def test_only_a_table_for_a_class_keeps_parts_of_the_default(dataclass, kind, default, table, expected):
+    assert whole(holding(dataclass, kind, default), {"db": table}).db == expected
+
+
+def test_a_table_or_a_folder_may_choose_another_class_that_forbids_the_fields_of_the_default():
+    class Postgres(pydantic.BaseModel, extra="forbid"):
+        type: Literal["postgres"] = "postgres"
+        host: str = "localhost"
+        schema_name: str = "public"
+
+    class MySql(pydantic.BaseModel, extra="forbid"):
+        type: Literal["mysql"] = "mysql"
+        host: str = "localhost"
+
+    class Config(pydantic.BaseModel):
+        db: Postgres | MySql = Postgres(host="production", schema_name="web")
+
+    by_keys = Fields(Config).build({"db/type": b"mysql"})
+    assert whole(Config, {"db": {"type": "mysql"}}).db == by_keys.db == MySql(host="production")
+
+
+def test_a_table_changes_what_the_environment_has_given(monkeypatch):
+    settings = pytest.importorskip("pydantic_settings")
+
+    class Config(settings.BaseSettings, env_prefix="PARTS_", env_nested_delimiter="__"):
+        db: Server = production()
+
+    monkeypatch.setenv("PARTS_DB__HOST", "outside")
+    assert whole(Config, {"db": {"pool": 2}}).db == Fields(Config).build({"db/pool": b"2"}).db == Server("outside", 2)
 
 
 def test_a_converted_or_mutable_result_of_a_factory_stays_the_same():
