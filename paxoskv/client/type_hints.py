@@ -4,6 +4,7 @@ import annotationlib
 import typing
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from itertools import chain
 from types import NoneType, get_original_bases
 from typing import Annotated, Any, TypeAliasType, TypeVar, TypeVarTuple, Union, get_args, get_origin, get_type_hints
 
@@ -45,7 +46,8 @@ def unwrapped(hint: Any) -> tuple[Any, tuple[Any, ...]]:
         elif isinstance(origin, TypeAliasType):
             hint = _substituted(origin.__value__, _arguments(hint))
         elif isinstance(hint, TypeVar):
-            hint = hint.__default__ if hint.has_default() else hint.__bound__ or Union[hint.__constraints__ or Any]  # noqa: UP007
+            widest: Any = hint.__bound__ or Union[hint.__constraints__ or Any]  # noqa: UP007
+            hint = hint.__default__ if hint.has_default() else widest
         else:
             return NoneType if hint is None else hint, constraints
 
@@ -57,13 +59,14 @@ def constrained(hint: Any, constraints: tuple[Any, ...]) -> Any:
 
 def with_defaults(kind: Any) -> Any:
     """Return `Box[int]` for a plain `Box` that is declared as `class Box[T = int]`, and any other type as it is."""
-    if isinstance(kind, type) and (defaults := _arguments(kind)) and len(defaults) == len(kind.__parameters__):  # type: ignore[attr-defined]
-        return kind[*(one for types in defaults.values() for one in types)]  # type: ignore[index]
-    return kind
+    defaults = {} if get_origin(kind) else _arguments(kind)
+    if not defaults or len(defaults) < len(kind.__parameters__):
+        return kind
+    return kind[*chain.from_iterable(defaults.values())]
 
 
 def field_types(kind: Any) -> dict[str, Any]:
-    """Return the annotations of a class such as `Box[int]`, with arguments in place of parameters. Raises: NameError."""
+    """Return the annotations of a class such as `Box[int]`, with its arguments filled in. Raises: NameError."""
     hints = get_type_hints(origin_of(kind), include_extras=True)
     return {name: in_class(kind, name, hint) for name, hint in hints.items()}
 
@@ -118,4 +121,4 @@ def _substituted(hint: Any, arguments: _Arguments) -> Any:
             new.append(_substituted(part, arguments))
     if len(new) == len(parts) and all(one is part for one, part in zip(new, parts, strict=True)):
         return hint
-    return origin[new[0] if len(new) == 1 else tuple(new)]  # type: ignore[index]
+    return origin[new[0] if len(new) == 1 else tuple(new)]
