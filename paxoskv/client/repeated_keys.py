@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 from typing import Any
 
@@ -30,25 +30,32 @@ def _check_names(members: list[tuple[str, object]]) -> None:
         raise BadRequest(_REPEATED)
 
 
-def may_repeat_keys(value: object, data: bytes) -> bool:
-    """Whether the compact text that `json` has written for a value needs `check_json`.
+def check_plain(value: object, data: bytes) -> None:
+    """Do what `check_json` does, at a fraction of its cost, for a value and the compact text that `json` made of it.
 
-    Different keys of one type have different texts, so only a dict with keys of several types can repeat a name. The
-    search of the text is cheaper still, and spares most values the search for such a dict.
+    Raises: BadRequest.
     """
-    return _END_OF_CONVERTED_KEY.search(data) is not None and _has_mixed_keys(value)
+    if _END_OF_CONVERTED_KEY.search(data) is None:
+        return
+    for mixed in _with_mixed_keys(value):
+        # `json` writes a number, a boolean or None alike as a key and as an item, and no two of them alike.
+        converted = json.dumps([key for key in mixed if not isinstance(key, str)])[1:-1].split(", ")
+        if any(name in mixed for name in converted if name):
+            raise BadRequest(_REPEATED)
 
 
-def _has_mixed_keys(value: object) -> bool:
-    """Look at all parts of one depth together, because a call for each part would take longer than the encoding."""
+def _with_mixed_keys(value: object) -> Iterator[Mapping[Any, Any]]:
+    """Yield the dicts in a value whose keys have several types. Only these can repeat a name.
+
+    All parts of one depth are looked at together, because a call for each would take longer than their encoding.
+    """
     parts: list[Any] = [value]
     while any(issubclass(kind, _DICTS + _LISTS) for kind in set(map(type, parts))):
         dicts = [part for part in parts if isinstance(part, _DICTS)]
-        if _are_mixed(chain.from_iterable(dicts)) and any(map(_are_mixed, dicts)):
-            return True
+        if _are_mixed(chain.from_iterable(dicts)):
+            yield from filter(_are_mixed, dicts)
         lists = [part for part in parts if isinstance(part, _LISTS)]
         parts = [*chain.from_iterable(part.values() for part in dicts), *chain.from_iterable(lists)]
-    return False
 
 
 def _are_mixed(keys: Iterable[object]) -> bool:

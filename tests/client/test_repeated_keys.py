@@ -4,6 +4,7 @@ import dataclasses
 import enum
 import json
 from collections import Counter
+from http import HTTPMethod
 from random import Random
 from typing import Any
 from uuid import UUID
@@ -42,6 +43,10 @@ async def test_a_second_vote_under_a_number_is_refused_and_the_advised_view_coun
 def test_plain_json_refuses_each_kind_of_key_beside_its_text_at_any_depth(key, wrap):
     with pytest.raises(BadRequest, match=REMEDY):
         JSON.encode(wrap({key: 0, "other": 0, json.dumps(key): 0}))
+
+
+def test_text_keys_of_several_classes_are_stored():
+    assert JSON.encode({"": 1, HTTPMethod.GET: 2, "7": 3}) == b'{"":1,"GET":2,"7":3}'
 
 
 def random_value(random, depth):
