@@ -5,19 +5,16 @@ from pathlib import Path
 
 REQUIRED_MINOR = 15
 
-_BUILTINS = """
-import builtins
+_NEW_NAMES = """
+import builtins, typing
 
-class frozendict:
-    "Nothing is an instance of this, as in a program that uses none."
-    __class_getitem__ = classmethod(type(list[int]))
-
-builtins.frozendict = frozendict
+builtins.frozendict = type("frozendict", (dict,), {})
+typing.TypeForm = type
 """
 
 
 def adapt(packages: Path) -> None:
-    """Make every import of the copy eager, and supply the one new built-in name that it uses."""
+    """Make every import of the copy eager, and supply stand-ins for the names of 3.15 that it uses."""
     for path in (packages / "paxoskv").rglob("*.py"):
         path.write_bytes(re.sub(rb"(?m)^lazy (?=from |import )", b"", path.read_bytes()))
-    (packages / "sitecustomize.py").write_text(_BUILTINS, encoding="utf-8")
+    (packages / "sitecustomize.py").write_text(_NEW_NAMES, encoding="utf-8")
