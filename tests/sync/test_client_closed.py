@@ -1,5 +1,7 @@
 """A closed client has an error of its own, so the code that expects a closed client hides no other RuntimeError."""
 
+from dataclasses import make_dataclass
+
 import pytest
 
 import paxoskv
@@ -23,6 +25,19 @@ def test_a_closed_client_raises_what_no_retry_of_our_errors_catches(node, use):
         use(kv)
     assert isinstance(raised.value, RuntimeError)
     assert not isinstance(raised.value, paxoskv.PaxoskvError)
+
+
+def test_blocking_settings_raise_it_only_if_their_client_is_closed(node):
+    with sync.connect(node.endpoint, timeout_s=60) as kv:
+        settings = sync.Settings(kv, "app/", make_dataclass("App", [("size", int, 1)])).open()
+        settings.close()
+        with pytest.raises(RuntimeError, match="the settings object is closed") as raised:
+            _ = settings.current
+        assert not isinstance(raised.value, ClientClosed)
+        settings.open()
+    with pytest.raises(ClientClosed) as raised:
+        _ = settings.current
+    assert isinstance(raised.value, paxoskv.Unavailable)
 
 
 async def test_the_asyncio_client_and_its_parts_raise_it_too(node):
