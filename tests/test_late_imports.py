@@ -55,6 +55,7 @@ LATE = {
     "node/process/main.py": _STARTING,
     "node/settings.py": _STARTING,
     "web/server.py": "a thread imports for the loop",
+    "client/class_fields.py": _LOADED,
     "embedded/node_supervisor.py": _LOADED,
     "internal/flushing.py": _LOADED,
     "internal/input_hints.py": _LOADED,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import pkgutil
 import re
+import typing
 from collections.abc import Iterator
 from types import ModuleType
 
@@ -96,3 +97,11 @@ def test_every_name_that_the_manual_gives_can_be_imported() -> None:
     classes = {name for path in sources for name in re.findall(r"^class (\w+)", read(str(path)), re.MULTILINE)}
     exported = {name for module in MODULES for name in module.__all__}
     assert (classes & set(re.findall(r"`(\w+)`", manual))) - exported == set()
+
+
+@pytest.mark.parametrize("name", ["Cache", "Codec", "Partitioner", "Settings", "TypedStore", "TypedWatch"])
+def test_the_annotations_of_a_generic_class_can_be_evaluated(name):
+    """Under `from __future__ import annotations`, the type parameters of a class are unknown names to its methods."""
+    methods = inspect.getmembers(getattr(paxoskv, name), inspect.isfunction)
+    hints = [typing.get_type_hints(method) for key, method in methods if not key.startswith("_")]
+    assert any("return" in of_method for of_method in hints)

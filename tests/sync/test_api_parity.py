@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import threading
+from annotationlib import Format
 from typing import Any
 
 import pytest
@@ -45,7 +46,7 @@ def public(thing: object) -> dict[str, Any]:
 
 def parameters(call: Any) -> list[tuple[str, object, object, object]]:
     """Return name, kind, default and annotation of each parameter."""
-    found = inspect.signature(call).parameters.values()
+    found = inspect.signature(call, annotation_format=Format.STRING).parameters.values()
     return [(each.name, each.kind, each.default, each.annotation) for each in found]
 
 
