@@ -4,7 +4,7 @@ import asyncio
 import dataclasses
 import json
 from datetime import date
-from typing import TYPE_CHECKING, Annotated, Generic, NotRequired, ReadOnly, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Annotated, Generic, NewType, NotRequired, ReadOnly, TypedDict, TypeVar
 
 import attrs
 import msgspec
@@ -165,6 +165,38 @@ def test_settings_read_write_and_check_a_field_of_the_type(box, kind, value, sto
 def test_a_view_refuses_an_object_of_another_class_with_the_same_fields(kind):
     with pytest.raises(BadRequest, match="its type is First"):
         to_codec(kind).encode(First(7))
+
+
+class Cat(pydantic.BaseModel):
+    lives: int
+
+
+class Dog(pydantic.BaseModel):
+    tricks: int
+
+
+type Kitten = Cat
+type Pet = Cat | Dog
+type Litter = list[Litter] | Kitten
+type Tagged = tuple[Cat, bytes]
+
+
+@pytest.mark.parametrize("cat", [Kitten, NewType("Stray", Cat)])
+def test_a_model_behind_an_inner_alias_keeps_the_stored_format_of_its_neighbors(cat):
+    codec = to_codec(tuple[cat, bytes, StructBox[int]])
+    value, stored = (Cat(lives=9), b"abc", StructBox(1)), b'[{"lives":9},"YWJj",{"item":1}]'
+    assert (codec.encode(value), codec.decode(stored)) == (stored, value)
+    assert to_codec(tuple[cat, bytes]).decode(b'[{"lives":9},"YWJj"]') == value[:2]
+
+
+def test_an_alias_of_a_whole_type_has_the_format_of_that_type():
+    value = (Cat(lives=9), b"abc")
+    assert to_codec(Tagged).encode(value) == to_codec(tuple[Cat, bytes]).encode(value)
+
+
+@pytest.mark.parametrize("kind", [list[Pet], Litter])
+def test_pydantic_reads_the_aliases_of_models_that_msgspec_cannot(kind):
+    assert to_codec(kind).decode(b'[{"lives":9}]') == [Cat(lives=9)]
 
 
 def test_a_generic_class_of_attrs_may_hold_a_model():
