@@ -164,7 +164,7 @@ def test_only_a_table_for_a_class_keeps_parts_of_the_default(dataclass, kind, de
     assert whole(holding(dataclass, kind, default), {"db": table}).db == expected
 
 
-def test_a_table_or_a_folder_may_choose_another_class_that_forbids_the_fields_of_the_default():
+def test_a_table_may_choose_another_class_that_forbids_the_fields_of_the_default():
     class Postgres(pydantic.BaseModel, extra="forbid"):
         type: Literal["postgres"] = "postgres"
         host: str = "localhost"
@@ -177,8 +177,19 @@ def test_a_table_or_a_folder_may_choose_another_class_that_forbids_the_fields_of
     class Config(pydantic.BaseModel):
         db: Postgres | MySql = Postgres(host="production", schema_name="web")
 
-    by_keys = Fields(Config).build({"db/type": b"mysql"})
-    assert whole(Config, {"db": {"type": "mysql"}}).db == by_keys.db == MySql(host="production")
+    assert whole(Config, {"db": {"type": "mysql"}}).db == MySql(host="production")
+
+
+@pytest.mark.parametrize("dataclass", [dataclasses.dataclass, pydantic.dataclasses.dataclass])
+def test_a_stray_name_of_another_class_does_not_take_the_default_away(dataclass):
+    @dataclasses.dataclass
+    class Disk:
+        base: str
+
+    kind = holding(dataclass, Server | Disk, production)
+    assert Fields(kind).build({"db/base": b"old"}).db == production()
+    by_keys = Fields(kind).build({"db/base": b"old", "db/host": b"h"})
+    assert whole(kind, {"db": {"base": "old", "host": "h"}}).db == by_keys.db == Server("h", 9, {"a": 1})
 
 
 def test_a_table_changes_what_the_environment_has_given(monkeypatch):
