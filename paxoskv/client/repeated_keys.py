@@ -13,8 +13,8 @@ _REPEATED = (
     " lost. Use only text as keys, or declare the type of the keys, as in `typed(dict[int, ...])`, and use only that"
 )
 
-_END_OF_CONVERTED_KEY = re.compile(rb'":(?:(?<=[0-9]":)|(?<="true":)|(?<="false":)|(?<="null":))')
-"""Matches after each key that `json` has made from a number, a boolean or None, and after some that were text."""
+_CONVERTED_KEY = re.compile(rb'"(?:[-0-9][-+.e0-9]*+|true|false|null)":')
+"""Matches each key that `json` has made from a number, a boolean or None, and some that were text."""
 
 _DICTS = (dict, frozendict)
 _LISTS = (list, tuple)
@@ -35,12 +35,13 @@ def check_plain(value: object, data: bytes) -> None:
 
     Raises: BadRequest.
     """
-    if _END_OF_CONVERTED_KEY.search(data) is None:
+    if _CONVERTED_KEY.search(data) is None:
         return
     for mixed in _with_mixed_keys(value):
         # `json` writes a number, a boolean or None alike as a key and as an item, and no two of them alike.
         converted = json.dumps([key for key in mixed if not isinstance(key, str)])[1:-1].split(", ")
-        if any(name in mixed for name in converted if name):
+        texts = {str.__str__(key) for key in mixed if isinstance(key, str)}  # A subclass may have its own equality.
+        if not texts.isdisjoint(filter(None, converted)):
             raise BadRequest(_REPEATED)
 
 

@@ -36,7 +36,7 @@ async def test_a_second_vote_under_a_number_is_refused_and_the_advised_view_coun
     assert await kv.typed(dict[int, int]).update("poll", vote) == {7: 2}
 
 
-@pytest.mark.parametrize("key", [7, -7, Level.HIGH, 0.5, 1e100, True, False, None])
+@pytest.mark.parametrize("key", [7, -7, Level.HIGH, 0.5, 1e100, -1e-7, True, False, None])
 @pytest.mark.parametrize(
     "wrap", [dict, frozendict, lambda one: [1, (one,)], lambda one: {"a": {}, "b": frozendict(c=[one])}]
 )
@@ -47,6 +47,20 @@ def test_plain_json_refuses_each_kind_of_key_beside_its_text_at_any_depth(key, w
 
 def test_text_keys_of_several_classes_are_stored():
     assert JSON.encode({"": 1, HTTPMethod.GET: 2, "7": 3}) == b'{"":1,"GET":2,"7":3}'
+
+
+def test_only_the_written_text_of_a_key_counts_and_not_how_a_subclass_compares_it():
+    class ByNumber(dict):
+        def __contains__(self, key):
+            return super().__contains__(int(key))
+
+    class Header(str):
+        def __hash__(self):
+            return hash(self.upper())
+
+    assert JSON.encode(ByNumber({7: 1, "all": 2})) == b'{"7":1,"all":2}'
+    with pytest.raises(BadRequest, match=REMEDY):
+        JSON.encode({Header("true"): 1, True: 2})
 
 
 def random_value(random, depth):
