@@ -4,7 +4,7 @@ import asyncio
 import dataclasses
 import pickle
 import threading
-from itertools import islice
+from itertools import islice, takewhile
 
 import pytest
 
@@ -92,6 +92,27 @@ async def test_any_other_unreadable_value_raises(kv, key, value):
     await kv.put(key, value, lease=await kv.grant(600, id=SMALL))
     with pytest.raises(InvalidValue, match=key):
         await anext(kv.typed(JSON).scan("w/"))
+
+
+@pytest.mark.real_time
+async def test_the_deletion_of_a_hidden_key_is_hidden_and_that_of_a_shown_one_is_shown(node):
+    def use():
+        with sync.connect(node.endpoint, timeout_s=60) as kv:
+            view, leases = kv.typed(JSON), [kv.grant(600, id=number) for number in range(1, 5)]
+            kv.put("w/1", "", lease=1)
+            kv.put("w/2", "1", lease=2)
+            with sync.Cache(view, "w/") as cache, view.watch("w/") as plain, view.watch("w/", previous=True) as full:
+                sources = (cache.changes(), full, plain)
+                kv.put("w/3", "", lease=3)
+                kv.put("w/4", "1", lease=4)
+                kv.put("w/4", "", lease=4)
+                for lease in leases:
+                    kv.revoke(lease)
+                view.put("w/last", 1)
+                streams = (takewhile(lambda event: event.key != b"w/last", source) for source in sources)
+                return [[event.key for event in stream if event.value is None] for stream in streams]
+
+    assert await asyncio.to_thread(use) == [[b"w/2", b"w/4"], [b"w/2", b"w/4"], [b"w/1", b"w/2", b"w/4"]]
 
 
 async def test_hidden_changes_do_not_prolong_the_timeout_of_a_watch(kv):
