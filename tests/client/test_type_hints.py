@@ -317,3 +317,14 @@ async def test_the_blocking_client_takes_them_too(node):
 
     config, days = await asyncio.to_thread(use)
     assert (repr(config.limits), days) == (repr(frozendict(ana=50, bob=2)), [DAY])
+
+
+@pydantic.dataclasses.dataclass
+class Attachment[T]:
+    label: T
+    content: bytes
+
+
+async def test_the_stored_bytes_of_a_generic_dataclass_of_pydantic_keep_their_format(kv):
+    await kv.put("k", '{"label":1,"content":"YWJj"}')  # That is "abc" in Base64, as 0.17.0 has stored it.
+    assert await kv.typed(Attachment[int]).get("k") == Attachment(1, b"abc")
