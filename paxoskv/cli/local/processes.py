@@ -200,10 +200,11 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
     """
     patience, told_s = _Patience(started, timeout_s), 0.0
     exited: dict[int, Failure] = {}
+    latest = Survey(())
 
     async def check() -> Survey | None:
-        nonlocal told_s
-        found = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
+        nonlocal told_s, latest
+        latest = found = await survey.ask(layout.endpoints, _ASK_TIMEOUT_S, **layout.access.tls())
         exited.update({item.node: ended(item) for item in started if not (item.process.runs or item.node in exited)})
         alive = {item.node for item in started} - exited.keys()
         if exited:
@@ -220,8 +221,16 @@ async def wait_for_leader(layout: Layout, started: Collection[Started], timeout_
         raise Failure(failures[0].code, failures[0].kind, "; ".join(map(str, failures)))
     if found is None:
         remedy = f"Look at the logs in {layout.directory}, and at `{cluster_line(layout.directory, 'status')}`"
-        raise Failure(UNAVAILABLE, "unavailable", f"no leader within {timeout_s:g} s. {remedy}")
+        raise Failure(UNAVAILABLE, "unavailable", f"{_why_no_leader(latest, timeout_s)}. {remedy}")
     return found
+
+
+def _why_no_leader(latest: Survey, timeout_s: float) -> str:
+    """Return the problem of a node that leads but cannot write, or else only that the time is up."""
+    if latest.stuck_leader is None:
+        return f"no leader within {timeout_s:g} s"
+    error = next(row["error"] for row in latest.rows if row["node"] == latest.stuck_leader)
+    return f"node {latest.stuck_leader} leads, but completes no writes: {error}"
 
 
 async def find_leader(layout: Layout) -> int:

@@ -179,6 +179,18 @@ async def test_nodes_that_make_no_progress_are_not_waited_for(
     assert raised.value.code == UNAVAILABLE
 
 
+async def test_the_problem_of_a_leader_that_cannot_write_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def ask(*_: object, **__: object) -> Survey:
+        stuck = {"node": 1, "role": "leader", "healthy": False, "can_write": False, "error": "its clock is behind"}
+        return Survey((stuck,))
+
+    monkeypatch.setattr(survey, "ask", ask)
+    with pytest.raises(Failure, match=r"^node 1 leads, but completes no writes: its clock is behind\. Look at"):
+        await processes.wait_for_leader(plan(tmp_path, 1, 7300), [], 0.0)
+
+
 def test_a_node_serves_http_on_the_port_of_its_cluster(tmp_path: Path, ports: PortLease) -> None:
     layout = born(tmp_path, {}, nodes=2, base_port=ports.base(2))
     assert http_address(layout, 2) == f"127.0.0.1:{layout.choices.base_port + 202}"
