@@ -54,7 +54,8 @@ DEFAULT_TOKEN = NodeConfig.__dataclass_fields__["cluster_token"].default
     type=click.IntRange(0, RESTORED_REVISION_MAX),
     default=0,
     metavar="N",
-    help="A lower bound for the new cluster's revision, the same for all members. Only a wrong clock calls for it.",
+    help="A lower bound for the revision, the same for all members. Only for a wrong clock: choose a number above"
+    " every earlier revision, and a new one for each restore.",
 )
 @click.option("--without-users", is_flag=True, help="Omit users and roles, so that all clients have full access.")
 @output_option
