@@ -1,7 +1,7 @@
 """The one time budget of the event loop, so that long work makes neither heartbeats nor writes late (P42).
 
 Whatever can take long runs in steps, and spends the time of each step from a `Budget`. A step that finds the budget
-used up waits for a later turn of the loop. Scans, watches, checkpoints and the web page each have a share of it.
+used up waits for a later turn of the loop. Scans, watches, checkpoints, backups and the web page each have a share.
 """
 
 from __future__ import annotations
@@ -168,3 +168,4 @@ class LoopScheduler(Budget):
         self.page = Budget(loop, clock, PAGE_SLICE_S, rest=9, whole=self)  # a tenth, however many visitors it has
         self.checkpoints = Budget(loop, clock, CHECKPOINT_SLICE_S, rest=4, whole=self)  # a fifth
         self.urgent_checkpoints = Budget(loop, clock, TURN_S, whole=self, is_urgent=True)  # or the disk would fill up
+        self.backups = Budget(loop, clock, CHECKPOINT_SLICE_S, whole=self)  # a client waits, so they take no rest
