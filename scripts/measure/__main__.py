@@ -14,6 +14,7 @@ import msgspec
 
 import paxoskv
 from scripts.measure import (
+    backups,
     bad_links,
     distance,
     growth,
@@ -66,7 +67,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure with throwaway clusters. `page` runs the others, except `bare` and `growth`."""
+    """Measure with throwaway clusters. `page` runs the others, except `backup`, `bare` and `growth`."""
     require_proc()
     # pip compiles what it installs. In a checkout with PYTHONDONTWRITEBYTECODE, each node would compile at every start.
     if not compileall.compile_dir(Path(paxoskv.__file__).parent, quiet=2):
@@ -256,6 +257,29 @@ def queue_command(rounds: int | None, output: str, **options: Any) -> None:
 def width_command(has_rival: bool, rounds: int | None, etcd: str, output: str, **options: Any) -> None:
     """Measure common commands, calls and views of the web page on a large store. A round takes about two minutes."""
     _show(width.measure(rounds=rounds or width.ROUNDS, etcd=etcd if has_rival else None, **options), output)
+
+
+@main.command("backup")
+@click.option("--link", "links", type=click.Choice(list(backups.LINKS)), multiple=True, default=[*backups.LINKS])
+@keys_option
+@beside_option
+@click.option("--rounds", type=click.IntRange(1, 100), default=backups.ROUNDS, show_default=True)
+@click.option(
+    "--seconds",
+    type=click.FloatRange(0.05, 600),
+    default=backups.SECONDS,
+    show_default=True,
+    help="Of each turn on a narrow link.",
+)
+@dir_option
+@output_option
+def backup_command(parent: Path, rounds: int, beside: str | None, output: str, **options: Any) -> None:
+    """Measure puts and locks beside a backup and beside a `range`, and then the time of a backup. It needs root.
+
+    --link chooses some of the links. The build of --beside takes turns only for the time of a backup.
+    """
+    _show(backups.measure_delays(parent, rounds, **options), output)
+    _show(backups.measure_duration(parent, rounds, beside), output)
 
 
 @main.command("page")
