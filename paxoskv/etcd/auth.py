@@ -106,7 +106,7 @@ async def status(context: Context, _: object) -> m.AuthStatusResponse:
 
 
 async def authenticate(context: Context, request: m.AuthenticateRequest) -> m.AuthenticateResponse:
-    """Answer Authenticate with a token that every node accepts until the password changes, or for `etcd_token_s`."""
+    """Answer Authenticate with a token that every node accepts as long as its password, or for `etcd_token_s`."""
     await context.fresh()
     known = context.machine.rights
     if not known.is_enforced and not (request.name in known.users and _needs_early_token(context)):

@@ -82,7 +82,8 @@ async def read(view: NodeView, caller: Caller, asked: ReadRequest, mark: str | N
         if asked.is_for_admins:
             state.view.check_admin()
         revisions = f"{node.state.compacted_revision}.{node.state.revision}"
-        about = _about(state, f"{node.state.rights.changes}.{caller.epoch or 0}-{revisions}")
+        rights = node.state.rights
+        about = _about(state, f"{rights.changes}.{rights.epoch_of(caller.user_in(rights))}-{revisions}")
         if about["mark"] == mark:
             return {"is_same": True, **about}
         if (found := await node.reader.browse(asked.work(state))) is not None:

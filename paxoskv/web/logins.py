@@ -1,6 +1,6 @@
 """Logins on the web page: a signed cookie that every node accepts, backed by a lease.
 
-The cookie contains the user, the password version, the expiry and a lease number, and is signed with the cluster's
+The cookie contains the user, the basis of the login, the expiry and a lease number, and is signed with the cluster's
 secret. Logging out revokes the lease, which ends the login on all nodes. The cookie works only for the page; clients
 use different tokens. Scripts cannot read it, other sites cannot send it, and it is limited to `page/`. Cookies ignore
 ports, so all nodes on one host, or behind one proxy, receive it.
@@ -22,7 +22,7 @@ from aiohttp import web
 
 from paxoskv.kv.permissions import Permissions
 from paxoskv.node.api import NodeApi, sign, verified
-from paxoskv.node.request_types import Caller
+from paxoskv.node.request_types import Basis, Caller
 
 LOGIN_S = 12 * 3600
 LEASE_MS = LOGIN_S * 1000 + 137
@@ -33,13 +33,13 @@ _PURPOSE = b"logins on the page"
 
 
 class Login(NamedTuple):
-    """The contents of a cookie. epoch: the password version. nonce: identifies a login without a lease.
+    """The contents of a cookie. nonce: identifies a login without a lease.
 
     lease, slot: the lease and the slot that granted it, or 0 and 0.
     """
 
     user: str
-    epoch: int
+    basis: Basis
     end_s: int
     lease: int
     slot: int
@@ -47,7 +47,7 @@ class Login(NamedTuple):
 
     def caller(self, address: str) -> Caller:
         """Return the sender of a request that has this cookie."""
-        return Caller(address, self.user, self.epoch)
+        return Caller(address, self.user, self.basis)
 
 
 class Logins:
@@ -59,17 +59,17 @@ class Logins:
         self._now_s = now_s
         self._own: dict[bytes, None] = {}
 
-    def begin(self, user: str, epoch: int, lease: int, slot: int, end_s: float = math.inf) -> str:
+    def begin(self, user: str, basis: Basis, lease: int, slot: int, end_s: float = math.inf) -> str:
         """Return the cookie for an authenticated user. lease: granted in `slot`, or 0 if there is none.
 
-        epoch: the version of the password that was checked, which may have changed since. end_s: the latest expiry.
+        basis: names the password that was checked, which may have been dropped since. end_s: the latest expiry.
         """
         nonce = b"" if lease else secrets.token_bytes(16)
         if nonce:
             self._own[nonce] = None
             if len(self._own) > OWN_MAX:
                 del self._own[next(iter(self._own))]
-        return sign(self._key, Login(user, epoch, int(min(self._now_s() + LOGIN_S, end_s)), lease, slot, nonce))
+        return sign(self._key, Login(user, basis, int(min(self._now_s() + LOGIN_S, end_s)), lease, slot, nonce))
 
     def read(self, request: web.Request) -> Login | None:
         """Return the login of a request, or None if it has no valid one. Raises: as `check`."""

@@ -133,7 +133,7 @@ def test_the_oldest_logins_without_a_lease_give_way_to_new_ones(harness: LoginsH
 def test_a_cookie_is_worth_nothing_elsewhere_and_cannot_be_made(harness: LoginsHarness) -> None:
     here = harness.logins(harness.first.machine)
     cookie = here.begin("ana", harness.epoch, 0, 0)
-    clients = ClientLogins(harness.first.machine, None, None, lambda: harness.now_s)
+    clients = ClientLogins(harness.first.machine, None, None, None, lambda: harness.now_s)
     assert clients.of_token("", TOKEN_PREFIX + cookie).user is None
     assert here.check(clients._signed("ana", harness.epoch, 1 << 40).removeprefix(TOKEN_PREFIX)) is None
     forged = [cookie[:at] + ("B" if cookie[at] == "A" else "A") + cookie[at + 1 :] for at in range(len(cookie) - 2)]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 
 import pytest
 
@@ -10,6 +11,8 @@ from paxoskv.kv import permissions
 from paxoskv.net import passwords, protocol
 from paxoskv.node.access import logins
 from paxoskv.node.access.logins import sign, verified
+from paxoskv.node.features import RELEASE
+from paxoskv.node.request_types import result_of
 from tests.node.live import LiveNode
 from tests.support import eventually
 
@@ -36,12 +39,27 @@ async def test_a_login_gets_one_answer_by_the_password_that_the_node_learns_mean
 
 
 async def test_a_node_that_stops_does_not_wait_for_the_logins_that_it_checks(monkeypatch):
-    monkeypatch.setattr(logins, "is_right", lambda *_: False)
+    monkeypatch.setattr(logins, "matching", lambda *_: None)
     monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 600)
     node, answers = LiveNode(), []
     node.api.logins.log_in("", "ana", "a wrong one", answers.append)
     await asyncio.wait_for(node.api.close(), 10)
     assert (answers, node.api.logins._tasks) == ([], set())
+
+
+async def test_tokens_have_the_form_of_the_previous_release_while_a_member_runs_it(monkeypatch):
+    """P35. A client of etcd sends its token to any node."""
+    monkeypatch.setitem(passwords._COST, "n", 2)
+    node = LiveNode()
+    await node.enforce()
+    await node.govern((permissions.SET_USER, "ana", passwords.make_verifier("old"), b""))
+    await node.govern((permissions.SET_PASSWORD, "ana", passwords.make_verifier("new"), passwords.VERIFIER_BYTES))
+    rights = node.machine.rights
+    for lacking in ((3, True), None):
+        node.service.proposals.who_lacks = {RELEASE: lacking}.get
+        login = await result_of(partial(node.api.logins.log_in, "", "ana", "new"))
+        _, basis, _ = verified(rights.secret, login.token.removeprefix(passwords.TOKEN_PREFIX), 3)
+        assert (basis == rights.epoch_of("ana")) == bool(lacking)
 
 
 def test_a_claim_counts_only_with_the_signature_of_the_present_key():

@@ -27,13 +27,13 @@ def checked(monkeypatch):
     """The passwords that were hashed."""
     hashed = []
 
-    def is_right(password, verifier):
+    def matching(password, verifier):
         hashed.append(password)
-        return passwords.is_right(password, verifier)
+        return passwords.matching(password, verifier)
 
     monkeypatch.setitem(passwords._COST, "n", 2)
     monkeypatch.setattr(logins, "FAILURE_PAUSE_S", 0)
-    monkeypatch.setattr(logins, "is_right", is_right)
+    monkeypatch.setattr(logins, "matching", matching)
     return hashed
 
 
