@@ -22,7 +22,7 @@ def empty_environment(tmp_path, monkeypatch):
 
 def login_of(kv):
     login = kv._state.security.login
-    return login and (login.user, *login.secrets())
+    return login and (login.user, *(secret.text for secret in login.secrets()))
 
 
 async def test_the_endpoints_come_from_the_environment(node, each_client, monkeypatch):

@@ -44,13 +44,58 @@ def file(node, tmp_path, monkeypatch):
     return tmp_path / "password"
 
 
-async def test_a_refused_password_is_read_again_from_its_file(node, file, monkeypatch):
+async def test_after_a_refused_token_a_new_password_in_the_file_is_tried_first(node, file, monkeypatch):
     async with aio.connect() as kv:
         monkeypatch.chdir("/")
         file.write_text("second\n")
         tried = accept_only(node, "second")
         assert await kv.put("k", "v")
-        assert tried == ["token", "first", "second"]
+        assert tried == ["token", "second"]
+
+
+async def test_the_last_password_is_still_tried_if_the_file_has_a_wrong_one(node, file):
+    async with aio.connect() as kv:
+        file.write_text("not valid yet\n")
+        tried = accept_only(node, "first")
+        assert await kv.put("k", "v")
+        assert tried == ["token", "not valid yet", "first"]
+
+
+@pytest.mark.parametrize("answer", [(protocol.OK, "next token"), (protocol.DENIED, "wrong password", 0, 1)])
+async def test_an_open_connection_sends_a_new_password_in_the_file_until_it_is_judged(node, file, answer):
+    async with aio.connect() as kv:
+        sent = []
+
+        def postpone_and_then_judge(connection, request):
+            sent.append(request[3])
+            connection.send(request[1], *(answer if len(sent) > 1 else (protocol.OVERLOADED, "busy", 0)))
+
+        node.always["login"] = postpone_and_then_judge
+        file.write_text("second\n")
+        await asyncio.sleep(60)
+        assert await kv.put("k", "v")
+        assert (sent, node.accepted) == (["second", "second"], 1)
+        tried = accept_only(node, "second")
+        assert await kv.put("k", "v")
+        assert tried == ["next token" if answer[0] == protocol.OK else "token", "second"]
+
+
+async def test_calls_go_on_however_long_the_node_checks_a_new_password(node, file):
+    async with aio.connect() as kv:
+        node.always["login"] = hold
+        file.write_text("second\n")
+        await asyncio.sleep(60)
+        assert await kv.put("k", "v")
+        assert (len(node.held), node.accepted) == (1, 1)
+
+
+async def test_a_closed_client_reads_its_file_no_more(node, file, monkeypatch):
+    async with aio.connect():
+        pass
+    reads = []
+    monkeypatch.setattr("paxoskv.client.transport.login.read_password", reads.append)
+    await asyncio.sleep(60)
+    assert reads == []
 
 
 @pytest.mark.parametrize("change", ["none", "deleted", "emptied", "pipe"])
