@@ -21,6 +21,7 @@ import click
 import paxoskv
 from paxoskv.launcher.nodes import try_status
 from paxoskv.launcher.process import THIS
+from paxoskv.node.state.checkpointer import IDLE_S
 from scripts.cluster import NODES, PATIENCE_S, cluster, paxoskv as run_paxoskv, wait_for
 from scripts.measure import width
 from scripts.measure.bad_links import CLIENT_PORT, MEDIAN, PEER_PORT, TAIL, VALUE_BYTES, require_hosts
@@ -129,6 +130,7 @@ def _filled(made: Hosts, folder: Path, keys: int) -> Iterator[tuple[str, list[in
             pids.append(stack.enter_context(running(command, log.fileno())).pid)
         values = ((b"big/%07d" % number, random.randbytes(LARGE_VALUE_BYTES // 2).hex()) for number in range(keys))
         asyncio.run(_put_all(wait_for("a leader", leader), values))
+        time.sleep(IDLE_S)  # An idle node then writes a checkpoint, which must not count for the first turn.
         yield wait_for("a leader", leader), pids
 
 
