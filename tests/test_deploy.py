@@ -312,6 +312,7 @@ def test_the_composed_nodes_have_valid_configurations_that_agree() -> None:
         published = {f"0.0.0.0:{inner}": outer for outer, inner in (one.rsplit(":", 1) for one in service["ports"])}
         assert configs[name].advertise_client == published[configs[name].listen_client]
         assert configs[name].advertise_http == published[configs[name].listen_http]
+        assert all(outer.startswith("127.0.0.1:") for outer in published.values()), "anybody who connects can write"
     assert [config.node for config in configs.values()] == [1, 2, 3]
     assert all(service["mem_limit"] == service["memswap_limit"] for service in services.values())
     assert {name: f"{name}:7400" for name in configs} == dict(
@@ -374,6 +375,7 @@ def test_each_pod_starts_its_own_node(resources, ordinal, tmp_path) -> None:
     assert config.cluster[config.node] == f"paxoskv-{ordinal}.paxoskv:7400"
     assert len(config.cluster) == resources["StatefulSet"]["spec"]["replicas"]
     assert config.tls_cert == Path("/certs/node-any.pem")
+    assert config.tls_client_auth == "required", "without a certificate, the HTTP port serves only probes and metrics"
     assert config.rejoin
     assert container["resources"]["limits"]["memory"] == container["resources"]["requests"]["memory"]
     ports = {port["name"]: port["containerPort"] for port in container["ports"]}

@@ -3,7 +3,6 @@
 import asyncio
 import socket
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from itertools import product
 
 import aiohttp
 import pytest
@@ -98,7 +97,7 @@ async def test_a_real_node_without_a_quorum_serves_the_page_beside_two_failed_on
         async with running(config, is_ready=False), through(proxy, tmp_path, ports, addresses) as ask:
 
             async def is_served():
-                if proxy == "haproxy" and (await ask("/version", limit_s=PAGE_S))[0] != 503:
+                if proxy == "haproxy" and (await ask("/page/key", "POST", limit_s=PAGE_S))[0] != 503:
                     return False  # it has yet to find that no node is ready
                 paths = "/", "/page/page.js", "/page/overview", "/page/keys"
                 return [(await ask(path, limit_s=PAGE_S))[0] for path in paths] == [200] * 4
@@ -121,38 +120,39 @@ async def test_haproxy_leaves_a_node_that_has_not_loaded_its_data(tmp_path, port
     async with with_nodes("haproxy", tmp_path, ports, LOADING, DEAD, NO_QUORUM) as (ask, _):
 
         async def is_settled():
-            return "No server is available" in (await ask("/version"))[1]
+            return "No server is available" in (await ask("/page/key", "POST"))[1]
 
         await eventually(is_settled, PATIENCE_S)
         await served_by(3, ask)
 
 
 @pytest.mark.skipif(missing("haproxy"), reason="haproxy is not installed")
-async def test_haproxy_prefers_a_ready_node_and_gives_nothing_but_the_page_to_another(tmp_path, ports):
+async def test_haproxy_prefers_a_ready_node_and_gives_nothing_but_reads_to_another(tmp_path, ports):
     async with with_nodes("haproxy", tmp_path, ports, NO_QUORUM, READY, DEAD) as (ask, nodes):
         await served_by(2, ask)
         nodes[1].state = NO_QUORUM
         await served_by(1, ask)
-        others = [("/page/key", "POST"), ("/v3/kv/put", "POST"), ("/v3/watch", "GET"), ("/metrics", "GET")]
-        assert [(await ask(*request))[0] for request in others] == [503] * 4
+        assert await ask("/status") == (200, "1 /status")
+        others = [("/page/key", "POST"), ("/v3/kv/put", "POST"), ("/v3/watch", "GET")]
+        assert [(await ask(*request))[0] for request in others] == [503, 404, 404]
         assert [node.posts for node in nodes] == [[], [], []]
 
 
-async def test_other_requests_may_be_slow_and_no_post_is_sent_twice(proxy, tmp_path, ports):
+async def test_requests_may_be_slow_and_no_post_is_sent_twice(proxy, tmp_path, ports):
     async with with_nodes(proxy, tmp_path, ports, READY, READY, READY) as (ask, nodes):
-        slow = [("/page/key?slow", "POST"), ("/v3/kv/put?slow", "POST"), ("/v3/watch?slow", "GET")]
+        slow = [("/page/key?slow", "POST"), ("/page/job?slow", "POST"), ("/status?slow", "GET")]
         assert await asyncio.gather(*(ask(*one) for one in slow)) == [(200, f"1 {path}") for path, _ in slow]
-        crashing = ["/page/key?crash", "/v3/kv/put?crash"]
+        crashing = ["/page/key?crash", "/page/job?crash"]
         assert [(await ask(path, "POST"))[0] for path in crashing] == [502, 502]
         received = sorted(path for node in nodes for path in node.posts)
-        assert received == sorted([*crashing, "/page/key?slow", "/v3/kv/put?slow"])
+        assert received == sorted([*crashing, "/page/key?slow", "/page/job?slow"])
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
 async def test_a_slow_read_of_the_page_does_not_move_other_requests(tmp_path, ports):
     async with with_nodes("nginx", tmp_path, ports, READY, READY, DEAD) as (ask, _):
         assert await ask("/page/keys?slow") == (200, "1 /page/keys?slow")
-        assert await ask("/v3/kv/put", "POST") == (200, "1 /v3/kv/put")
+        assert await ask("/page/key", "POST") == (200, "1 /page/key")
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
@@ -190,14 +190,15 @@ async def test_nginx_connects_anew_for_each_request(tmp_path, ports):
         assert len(nodes[0].connections) == 3
 
 
-ROUTES = ["/", "/page/page.js", "/page/keys?text=a%26b", "/page/key", "/page/a%20b", "/metrics", "/v3/kv/put"]
-METHODS = {"GET", "HEAD", "POST", "DELETE"}
+ROUTES = ["/", "/page/page.js", "/page/keys?text=a%26b", "/page/key", "/metrics"]
+METHODS = {"GET", "HEAD", "POST"}
+REQUESTS = [(path, method) for path in ROUTES for method in sorted(METHODS) if method != "POST" or "/page/" in path]
 PASSWORD = "auth_basic staff; auth_basic_user_file ../users;"
 STAFF = {"Authorization": "Basic YW5hOnNlY3JldA=="}  # ana:secret
 RULES = {
     "auth_basic": (PASSWORD, 401, METHODS),
     "deny": ("deny all;", 403, METHODS),
-    "limit_except GET": (f"limit_except GET {{ {PASSWORD} }}", 401, {"POST", "DELETE"}),
+    "limit_except GET": (f"limit_except GET {{ {PASSWORD} }}", 401, {"POST"}),
     "limit_except POST": (f"limit_except POST {{ {PASSWORD} }}", 401, METHODS - {"POST"}),
     "if": ('if ($http_authorization = "") { return 403; }', 403, METHODS),
 }
@@ -212,10 +213,12 @@ async def test_the_access_rules_of_nginx_cover_every_route(rule, tmp_path, ports
     (tmp_path / "users").write_text("ana:{PLAIN}secret\n")
     changes = {LOCATION: f"{LOCATION} {lines}"}
     async with with_nodes("nginx", tmp_path, ports, DEAD, READY, DEAD, changes=changes) as (ask, _):
-        for path, method in product(ROUTES, sorted(METHODS)):
+        for path, method in REQUESTS:
             assert (await ask(path, method))[0] == (refusal if method in covered else 200), (method, path)
             if rule != "deny":
                 assert await ask(path, method, headers=STAFF) == (200, "" if method == "HEAD" else f"2 {path}")
+        for method in METHODS:
+            assert (await ask("/v3/watch", method, headers=STAFF))[0] == 404, "no rule opens another path"
 
 
 @pytest.mark.skipif(missing("nginx"), reason="nginx is not installed")
