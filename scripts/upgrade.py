@@ -229,7 +229,7 @@ class Operator:
         process = await self._cluster.start(node, may_end=True)
 
         async def is_told() -> bool | None:
-            return "Start the node with the version that made it" in process.output() or None
+            return "requires a newer version" in process.output() or None
 
         demand(await poll(is_told, deadline(PATIENCE_S)), f"node {node} is not told to upgrade: {process.last_words()}")
         demand("damaged" not in process.output(), f"node {node} calls its directory damaged: {process.last_words()}")
