@@ -3,6 +3,7 @@
 import asyncio
 import os
 import ssl
+import threading
 from contextlib import suppress
 
 import pytest
@@ -15,6 +16,7 @@ from paxoskv.client.transport.probe import Probe
 from paxoskv.net import protocol
 from paxoskv.net.frames import frame
 from tests.client.fake import drop, hold
+from tests.support import eventually
 
 pytestmark = pytest.mark.core
 
@@ -61,23 +63,72 @@ async def test_the_last_password_is_still_tried_if_the_file_has_a_wrong_one(node
         assert tried == ["token", "not valid yet", "first"]
 
 
-@pytest.mark.parametrize("answer", [(protocol.OK, "next token"), (protocol.DENIED, "wrong password", 0, 1)])
-async def test_an_open_connection_sends_a_new_password_in_the_file_until_it_is_judged(node, file, answer):
+@pytest.mark.parametrize("refusal", [(protocol.OVERLOADED, "busy", 0), (protocol.DENIED, "wrong password", 0, 1)])
+async def test_an_open_connection_sends_a_new_password_in_the_file_until_it_is_accepted(node, file, refusal):
     async with aio.connect() as kv:
         sent = []
 
-        def postpone_and_then_judge(connection, request):
+        def refuse_and_then_accept(connection, request):
             sent.append(request[3])
-            connection.send(request[1], *(answer if len(sent) > 1 else (protocol.OVERLOADED, "busy", 0)))
+            connection.send(request[1], *((protocol.OK, "next token") if len(sent) > 1 else refusal))
 
-        node.always["login"] = postpone_and_then_judge
+        node.always["login"] = refuse_and_then_accept
         file.write_text("second\n")
         await asyncio.sleep(60)
         assert await kv.put("k", "v")
         assert (sent, node.accepted) == (["second", "second"], 1)
         tried = accept_only(node, "second")
         assert await kv.put("k", "v")
-        assert tried == ["next token" if answer[0] == protocol.OK else "token", "second"]
+        assert tried == ["next token", "second"]
+
+
+async def test_a_wrong_password_in_the_file_is_repeated_ever_more_rarely_and_delays_no_other(node, file):
+    async with aio.connect() as kv:
+        tried = accept_only(node, "first")
+        assert await kv.put("k", "v")
+        file.write_text("wrong\n")
+        await asyncio.sleep(100)
+        assert tried.count("wrong") == 7
+        await asyncio.sleep(180)
+        assert tried.count("wrong") == 10
+        file.write_text("another\n")
+        await asyncio.sleep(1.5)
+        assert "another" in tried
+
+
+@pytest.mark.real_time
+async def test_calls_and_closing_go_on_while_the_file_system_hangs(node, file, monkeypatch):
+    reads, is_back = [], threading.Event()
+
+    def hang(_):
+        reads.append("begun")
+        is_back.wait(30)
+        reads.append("ended")
+
+    monkeypatch.setattr("paxoskv.client.transport.password_file_follower.LOOK_S", 0.01)
+    try:
+        async with aio.connect() as kv:
+            monkeypatch.setattr("paxoskv.client.transport.login.read_password", hang)
+            await eventually(lambda: reads)
+            assert await kv.put("k", "v")
+        assert reads == ["begun"]
+    finally:
+        is_back.set()
+
+
+async def test_the_file_is_still_followed_after_a_thread_could_not_start(node, file, monkeypatch):
+    def refuse(_):
+        raise RuntimeError("can't start new thread")
+
+    async with aio.connect() as kv:
+        node.always["login"] = hold
+        with monkeypatch.context() as patch:
+            patch.setattr("paxoskv.client.transport.password_file_follower.start_real_thread", refuse)
+            file.write_text("second\n")
+            await asyncio.sleep(5)
+            assert await kv.put("k", "v")
+        await asyncio.sleep(5)
+        assert len(node.held) == 1
 
 
 async def test_calls_go_on_however_long_the_node_checks_a_new_password(node, file):
