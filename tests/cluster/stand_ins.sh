@@ -5,8 +5,8 @@ if [ -z "${WITH_REAL_PIP-}" ]; then
     # Each build is another version.
     pip() { [ "$1" = install ] || { mkdir -p dist && touch "dist/paxoskv-$$-py3-none-any.whl"; }; }
 
-    # python3 -m venv DIRECTORY. Its pip only checks that it gets exactly one wheel.
-    python3() {
+    # python3.15 -m venv DIRECTORY. Its pip only checks that it gets exactly one wheel.
+    python3.15() {
         mkdir -p "$3/bin" && ln -s "$PROGRAM" "$3/bin/"
         printf '#!/bin/sh\ntest $# = 2 && test -f "$2"\n' >"$3/bin/pip" && chmod +x "$3/bin/pip"
     }
@@ -14,6 +14,9 @@ fi
 
 groupadd() { :; }
 useradd() { :; }
+
+# systemd-run OPTION... PROGRAM ARGUMENT
+systemd-run() { "${@: -2}"; }
 
 # install -g GROUP ..., without the group.
 install() { command install "${@:3}"; }
