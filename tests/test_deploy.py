@@ -20,6 +20,10 @@ import yaml
 from paxoskv.cli.app import root
 from paxoskv.node.config import NodeConfig, load, settings
 from paxoskv.node.runtime.exits import JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE
+from scripts.deploy import machine, systemd
+from scripts.deploy.files import header_blocks, manual_block
+from scripts.upgrade import PREVIOUS_RELEASE
+from tests.manual import read
 
 DEPLOY = Path(__file__).parents[1] / "deploy"
 EXAMPLE = DEPLOY / "node.example.toml"
@@ -432,6 +436,30 @@ def test_the_image_runs_any_command() -> None:
         "otel",  # Only a program can pass a tracer provider.
         "testing",
     }
+
+
+def test_the_image_the_unit_and_the_manual_name_the_python_that_the_package_requires() -> None:
+    """A distribution's `python3` may be older."""
+    required = tomllib.loads(read("pyproject.toml"))["project"]["requires-python"].removeprefix(">=")
+    assert f"ARG BASE=docker.io/library/python:{required}-slim\n" in read("deploy/Containerfile")
+    for name in ("deploy/paxoskv@.service", "docs/deployment.md", "docs/operations.md"):
+        assert set(re.findall(r"python(\S*) -m venv", read(name))) == {required}, name
+    assert required == machine.PYTHON
+
+
+def test_the_manual_installs_with_the_command_of_the_unit_that_the_trials_run() -> None:
+    command = header_blocks(read("deploy/paxoskv@.service"))[0].splitlines()[0]
+    assert command in manual_block(*systemd.FROM_THE_MANUAL["install.sh"]).splitlines()
+
+
+def test_the_trials_find_their_blocks_in_the_manual() -> None:
+    for page, words in (*systemd.FROM_THE_MANUAL.values(), *systemd.UPGRADE.values()):
+        assert words in manual_block(page, words)
+
+
+def test_the_manual_builds_the_last_release_for_a_rollback() -> None:
+    command = manual_block(*systemd.UPGRADE["build-earlier.sh"])
+    assert f'@{PREVIOUS_RELEASE[:8]}"' in command
 
 
 def test_the_trial_in_namespaces_says_what_it_lacks_before_it_makes_anything() -> None:

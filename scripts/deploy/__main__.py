@@ -13,6 +13,7 @@ from scripts.deploy.power import trial as power
 STEPS: dict[str, Callable[[], None]] = {
     "download": machine.download,
     "systemd": systemd.unit,
+    "upgrade": systemd.upgrade,
     "backups": systemd.backups,
     "image": containers.image,
     "compose": containers.compose,
@@ -31,8 +32,9 @@ def main(steps: tuple[str, ...]) -> None:
     A trial that passes leaves a stamp in build/release, so `make release` does not repeat it.
 
     \b
-    download          fetch Debian for the virtual machines
+    download          fetch Debian and Python for the virtual machines
     systemd           follow the header of the unit in one of them
+    upgrade           upgrade the last release there, and roll it back
     backups           run the timer there, and the manual's restores
     image             build the image there with podman
     compose           follow the header of compose.yaml with that image
@@ -43,8 +45,8 @@ def main(steps: tuple[str, ...]) -> None:
 
     All but the last need root on x86-64 Linux. On Debian, the programs come with
     `apt install mmdebstrap qemu-system-x86 e2fsprogs iproute2 prometheus bubblewrap`.
-    KUBERNETES_BIN names a folder with the programs of conda-forge's
-    kubernetes-server and kubernetes-client.
+    The download also needs micromamba. KUBERNETES_BIN names a folder with the
+    programs of conda-forge's kubernetes-server and kubernetes-client.
     """
     for name in steps or STEPS:
         click.echo(f"== {name}")

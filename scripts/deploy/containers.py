@@ -11,7 +11,7 @@ from pathlib import Path
 import click
 
 from scripts.deploy import machine
-from scripts.deploy.files import BUILD, DEPLOY, ROOT, save_header
+from scripts.deploy.files import BUILD, DEPLOY, copy_sources, save_header
 from scripts.etcd.tools import output
 
 IMAGES = BUILD / "images.disk"
@@ -30,9 +30,7 @@ def image() -> None:
     draft = IMAGES.with_stem("unfinished")
     draft.unlink(missing_ok=True)
     with machine.running("image.sh", draft) as trial:
-        files = output("git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard").splitlines()
-        (trial / "clone").mkdir()
-        output("env", "-C", ROOT, "cp", "--parents", *files, trial / "clone")
+        copy_sources(trial / "clone")
         save_header("Containerfile", trial, "build.sh")
         _pack_base(trial / "base.tar")
     draft.rename(IMAGES)
@@ -40,12 +38,14 @@ def image() -> None:
 
 def _pack_base(archive: Path) -> None:
     """Pack the stand-in for the base image. Like the real one, it has no bytecode. Its pip needs no network."""
-    with tempfile.TemporaryDirectory(dir=BUILD) as root:
+    with tempfile.TemporaryDirectory(dir=BUILD) as directory:
+        root = Path(directory)
+        machine.unpack(root, machine.BASE)
+        (root / "usr/local/bin/python3").symlink_to(f"python{machine.PYTHON}")
+        shutil.copytree(machine.WHEELS, root / "wheels")
+        (root / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
         omitted = ("__pycache__", "./dev/*", "./usr/share/doc", "./usr/share/locale", "./usr/share/man", "gconv")
-        output("tar", *(f"--exclude={pattern}" for pattern in omitted), "-xf", machine.BASE, "-C", root)
-        shutil.copytree(machine.WHEELS, Path(root, "wheels"))
-        Path(root, "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /wheels\n")
-        output("tar", "-cf", archive, "-C", root, ".")
+        output("tar", *(f"--exclude={pattern}" for pattern in omitted), "-cf", archive, "-C", root, ".")
 
 
 def compose() -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+from scripts.etcd.tools import output
+
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "deploy"
 BUILD = ROOT / "build" / "deploy"
@@ -22,8 +24,17 @@ def save_header(name: str, directory: Path, files: str) -> None:
         (directory / file).write_text(block)
 
 
-def manual_block(page: str, words: str) -> str:
-    """Return the one fenced block of a page that has these words."""
-    blocks: list[str] = re.findall(r"^```\w*\n(.*?)^```", (ROOT / "docs" / page).read_text(), re.DOTALL | re.MULTILINE)
+def manual_block(page: str, words: str, commit: str | None = None) -> str:
+    """Return the one fenced block of a page that has these words, as it is now or as it was in a commit."""
+    path = f"docs/{page}"
+    text = (ROOT / path).read_text() if commit is None else output("git", "-C", ROOT, "show", f"{commit}:{path}")
+    blocks: list[str] = re.findall(r"^```\w*\n(.*?)^```", text, re.DOTALL | re.MULTILINE)
     (found,) = (block for block in blocks if words in block)
     return found
+
+
+def copy_sources(directory: Path) -> None:
+    """Copy the present files of the repository into a folder, which is made if necessary."""
+    files = output("git", "-C", ROOT, "ls-files", "--cached", "--others", "--exclude-standard").splitlines()
+    directory.mkdir(exist_ok=True)
+    output("env", "-C", ROOT, "cp", "--parents", *files, directory)

@@ -18,22 +18,27 @@ from pathlib import Path
 
 import click
 
-from scripts.deploy.files import BUILD, DEPLOY, ROOT, header_blocks
-from scripts.etcd.tools import output, program
+from scripts.deploy.files import BUILD, DEPLOY, ROOT, header_blocks, manual_block
+from scripts.etcd.tools import Missing, output, program
+from scripts.upgrade import PREVIOUS_RELEASE
 
 RELEASE, ITS_PYTHON = "trixie", "3.13"
+PYTHON = "3.15"
+"""The Python of paxoskv. A machine gets it beside its own, with the commands of the manual."""
 DEBIAN = BUILD / f"{RELEASE}.tar"
-BASE = BUILD / f"{RELEASE}-python.tar"
+BASE = BUILD / f"{RELEASE}-base.tar"
 """Stands in for the base image, so that the trial needs no registry."""
 LEAN = BUILD / f"{RELEASE}-power.tar"
 """A system without other servers, for machines that boot several times."""
 WHEELS = BUILD / "wheels"
+CONDA = BUILD / "conda"
+"""The program micromamba, and its cache with the packages of that Python."""
 # The cloud kernel mounts ext4 on NVMe without an initial RAM disk. Its package demands a tool to make one all the same.
 BOOTABLE = "systemd-sysv,dbus,python3-venv,linux-image-cloud-amd64,tiny-initramfs,e2fsprogs,iproute2"
 CONTAINERS = "podman,crun,netavark,aardvark-dns,nftables,catatonit,docker-compose,docker-cli"
 SYSTEMS = (
-    (DEBIAN, "minbase", f"{BOOTABLE},{CONTAINERS},openssl,prometheus,nfs-kernel-server"),
-    (BASE, "essential", "python3-venv"),
+    (DEBIAN, "minbase", f"{BOOTABLE},{CONTAINERS},git,openssl,prometheus,nfs-kernel-server"),
+    (BASE, "essential", "ca-certificates"),
     (LEAN, "minbase", f"{BOOTABLE},xfsprogs,btrfs-progs"),
 )
 TRIAL = "trial"
@@ -59,25 +64,49 @@ def download() -> None:
             draft = archive.with_stem("unfinished")
             output(program("mmdebstrap", "mmdebstrap"), f"--variant={variant}", f"--include={packages}", RELEASE, draft)
             draft.rename(archive)
-    with tempfile.TemporaryDirectory() as directory:
-        options = ["--only-binary=:all:", f"--python-version={ITS_PYTHON}", f"--constraint={ROOT}/.ci/constraints.txt"]
-        wanted = [f"{_build_wheel(Path(directory))}[certs]", "hatchling", "fastapi", "uvicorn"]
-        shutil.rmtree(WHEELS, ignore_errors=True)
-        output(sys.executable, "-m", "pip", "download", *options, f"--dest={WHEELS}", *wanted)
+    _download_python()
+    shutil.rmtree(WHEELS, ignore_errors=True)
+    _download_wheels(ROOT, PYTHON, "fastapi", "uvicorn")
+    with tempfile.TemporaryDirectory() as released:
+        output("git", "clone", ROOT, released)
+        output("git", "-C", released, "checkout", PREVIOUS_RELEASE)
+        for python in (ITS_PYTHON, PYTHON):  # It is installed on the first, and a rollback puts it on the second.
+            _download_wheels(Path(released), python)
     for own in WHEELS.glob("paxoskv-*"):  # each run builds it from the present sources
         own.unlink()
 
 
+def _download_python() -> None:
+    if (micromamba := shutil.which("micromamba")) is None:
+        raise Missing("micromamba is not in the PATH; see https://mamba.readthedocs.io")
+    with tempfile.TemporaryDirectory(dir=BUILD) as directory:
+        options = ["--yes", f"--root-prefix={CONDA}", f"--prefix={directory}/python", "--channel=conda-forge"]
+        variables = {"CONDA_PKGS_DIRS": f"{CONDA}/pkgs", "MAMBA_REGISTER_ENVS": "0"}  # Nothing goes into the home.
+        output(micromamba, "create", *options, f"python={PYTHON}", **variables)
+    shutil.copy(micromamba, CONDA)
+
+
+def _download_wheels(sources: Path, python: str, *others: str) -> None:
+    """Fetch what it takes to build and install these sources of paxoskv on a version of Python."""
+    with tempfile.TemporaryDirectory() as directory:
+        options = ["--only-binary=:all:", f"--python-version={python}", f"--constraint={sources}/.ci/constraints.txt"]
+        wanted = [f"{_build_wheel(sources, Path(directory))}[certs]", "hatchling", *others]
+        output(sys.executable, "-m", "pip", "download", *options, f"--dest={WHEELS}", *wanted)
+
+
 @contextmanager
-def running(script: str, volume: Path | None = None) -> Iterator[Path]:
+def running(script: str, volume: Path | None = None, *, is_installed: bool = True) -> Iterator[Path]:
     """Yield the trial's directory for the block to fill. Then boot the machine, and run a script of guest/ there.
 
-    volume: the file of the second disk, which is blank by default. Raises: ClickException unless the script succeeds.
+    volume: the file of the second disk, which is blank by default. is_installed: whether the machine has paxoskv.
+    Raises: ClickException unless the script succeeds.
     """
     check_ready(DEBIAN, BASE)
     with tempfile.TemporaryDirectory(dir=BUILD) as directory:
         root, disks = Path(directory, "root"), (Path(directory, "disk"), volume or Path(directory, "volume"))
         fill(root, DEBIAN)
+        if is_installed:
+            install(root / TRIAL)
         (root / TRIAL / script).rename(root / TRIAL / "trial.sh")
         yield root / TRIAL
         pack(root, disks[0])
@@ -89,7 +118,7 @@ def running(script: str, volume: Path | None = None) -> Iterator[Path]:
 def check_ready(*systems: Path) -> None:
     """Check that machines can be built from these archives, and can run. Raises: ClickException."""
     _check_machine()
-    if not all(path.exists() for path in (*systems, WHEELS)):
+    if not all(path.exists() for path in (*systems, WHEELS, CONDA)):
         raise click.ClickException(f"{BUILD} is incomplete: run `python -m scripts.deploy download` first")
     program("qemu-system-x86_64", "qemu-system-x86")
     program("mke2fs", "e2fsprogs")
@@ -97,8 +126,14 @@ def check_ready(*systems: Path) -> None:
 
 def before_boot(trial: Path, commands: str) -> None:
     """Run commands in a chroot, because pip would take minutes under emulation."""
-    offline = ["env", "-i", "PATH=/usr/bin:/opt/paxoskv/bin", "PIP_NO_INDEX=1", f"PIP_FIND_LINKS=/{TRIAL}/wheels"]
-    output("chroot", trial.parent, *offline, "sh", "-ec", f"cd /{TRIAL}\n{commands}")
+    offline = f"export PATH=$PATH:/opt/paxoskv/bin PIP_NO_INDEX=1 PIP_FIND_LINKS=/{TRIAL}/wheels"
+    _run_in(trial.parent, f"{offline}\ncd /{TRIAL}\n{commands}")
+
+
+def _run_in(root: Path, commands: str) -> None:
+    """Run commands as root of the system in a folder. micromamba needs its /proc, which ends with the commands."""
+    enter = ["unshare", f"--root={root}", "--pid", "--fork", "--mount-proc"]
+    output(*enter, "env", "-i", "HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", "sh", "-ec", commands)
 
 
 def _check_machine() -> None:
@@ -108,21 +143,35 @@ def _check_machine() -> None:
         raise click.ClickException("building the root image needs root: sudo make test-deploy")
 
 
-def _build_wheel(directory: Path) -> Path:
-    output("env", "-C", ROOT, sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", directory)
+def _build_wheel(sources: Path, directory: Path) -> Path:
+    output("env", "-C", sources, sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", directory)
     return next(directory.glob("paxoskv-*.whl"))
 
 
+def unpack(root: Path, system: Path) -> None:
+    """Unpack Debian into a folder, and add Python with the commands of the manual."""
+    root.mkdir(exist_ok=True)
+    output("tar", "-xf", system, "-C", root)
+    output("cp", "--archive", CONDA, root / "conda")
+    offline = "export PATH=$PATH:/conda MAMBA_ROOT_PREFIX=/conda MAMBA_OFFLINE=true"
+    _run_in(root, f"{offline}\n{manual_block('deployment.md', 'micromamba')}")
+    shutil.rmtree(root / "conda")
+
+
 def fill(root: Path, system: Path) -> None:
-    """Unpack Debian, add the scripts, and install paxoskv with the first command in the header of the unit."""
-    click.echo("installing paxoskv in the root image")
+    """Unpack Debian with Python, and add the scripts and the wheels of other packages."""
+    click.echo("making the root image")
+    unpack(root, system)
     trial = root / TRIAL
     shutil.copytree(Path(__file__).with_name("guest"), trial)
-    output("tar", "-xf", system, "-C", root)
     (root / "etc/resolv.conf").write_text("")  # mmdebstrap has copied that of the host
     (root / "etc/hosts").write_text("127.0.0.1 localhost\n")
     shutil.copytree(WHEELS, trial / "wheels")
-    _build_wheel(trial)
+
+
+def install(trial: Path) -> None:
+    """Install paxoskv in the root image, with the first command in the header of the unit."""
+    _build_wheel(ROOT, trial)
     before_boot(trial, header_blocks((DEPLOY / "paxoskv@.service").read_text())[0].partition("\n")[0])
 
 

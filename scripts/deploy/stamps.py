@@ -13,6 +13,7 @@ from scripts.etcd.tools import output
 STAMPS = ROOT / "build/release/deploy"
 TRIED = {
     "systemd": ("paxoskv@.service",),
+    "upgrade": ("paxoskv@.service",),
     "backups": ("paxoskv-backup.service", "paxoskv-backup.timer"),
     "image": ("Containerfile",),
     "compose": ("compose.yaml",),
@@ -25,7 +26,7 @@ TRIED = {
 TRIED_SOURCES = {"power": ("paxoskv/storage", "paxoskv/backup", "paxoskv/internal/flushing.py")}
 """The code that a trial is there to test. A stamp does not depend on the rest of the package."""
 _PREPARATIONS = {
-    **dict.fromkeys(("systemd", "backups", "image", "power"), ("download",)),
+    **dict.fromkeys(("systemd", "upgrade", "backups", "image", "power"), ("download",)),
     **dict.fromkeys(("compose", "embedded-compose"), ("download", "image")),
 }
 _PROSE = re.compile(r"^ *#(?!   ).*\n", re.MULTILINE)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import sys
 
 from scripts.deploy import machine
-from scripts.deploy.files import manual_block, save_header
+from scripts.deploy.files import ROOT, copy_sources, manual_block, save_header
 from scripts.etcd.tools import output
+from scripts.upgrade import PREVIOUS_RELEASE
 
 UNIT = "paxoskv@.service"
 FROM_THE_MANUAL = {
@@ -20,6 +21,18 @@ FROM_THE_MANUAL = {
     "draw-embedded.sh": ("repairs.md", "echo TOKEN="),
     "restore-embedded.sh": ("repairs.md", "paxoskv restore"),
 }
+INSTALLATION = {
+    "own.sh": ("deployment.md", "bin/activate"),
+    "create.sh": ("deployment.md", "certs init"),
+    "copy.sh": ("deployment.md", "scp"),
+    **{file: FROM_THE_MANUAL[file] for file in ("install.sh", "start.sh")},
+}
+UPGRADE = {
+    "own.sh": INSTALLATION["own.sh"],
+    "build.sh": ("operations.md", "-w dist .\n"),
+    "build-earlier.sh": ("operations.md", "git+file"),
+    "replace.sh": ("operations.md", "systemctl stop"),
+}
 
 
 def unit() -> None:
@@ -28,6 +41,18 @@ def unit() -> None:
         for arguments in ("init --name trial", "node 1 --host 127.0.0.1", "node 2 --host 127.0.0.1", "client admin"):
             output(sys.executable, "-m", "paxoskv", "certs", *arguments.split(), "--dir", trial / "certs")
         save_header(UNIT, trial, "install.sh tls.sh bootstrap.sh")
+
+
+def upgrade() -> None:
+    """Install the last release as its manual says, then upgrade it and roll it back. Raises: ClickException."""
+    with machine.running("upgrade.sh", is_installed=False) as trial:
+        for file, (page, words) in INSTALLATION.items():
+            (trial / f"released-{file}").write_text(manual_block(page, words, PREVIOUS_RELEASE))
+        for file, (page, words) in UPGRADE.items():
+            (trial / file).write_text(manual_block(page, words))
+        output("git", "clone", "--no-checkout", "--no-local", ROOT, trial / "clone")
+        copy_sources(trial / "clone")
+        machine.before_boot(trial, f"bash -e before-upgrade.sh {PREVIOUS_RELEASE}")
 
 
 def backups() -> None:

@@ -12,6 +12,6 @@ prints "" find /var/lib/containers -name .env -o -name ca.key -o -name monday.db
 echo "ok  the image is built, and no layer has a secret of the clone"
 
 podman run --rm --env PYTHONVERBOSE=1 localhost/paxoskv get --help &>imports
-grep -q "code object from '/usr/lib/.*\.pyc'" imports
+grep -q "code object from '/opt/python.*\.pyc'" imports
 prints "" sed -n '/code object from .*\.py$/p' imports
 echo "ok  a command compiles no module"

@@ -73,7 +73,7 @@ fill() {  # under the limit that node 1 has now
 [[ $(</proc/1/comm) == systemd ]]
 source <(sed 1d install.sh)  # its first line has run before the boot
 cp /etc/paxoskv/node2.toml example.toml
-echo "ok  installed under $(systemctl --version | sed -n 1p)"
+echo "ok  installed under $(systemctl --version | sed -n 1p) on $(/opt/paxoskv/bin/python -V), beside $(/usr/bin/python3 -V)"
 PAXOSKV_CA=certs/ca.pem PAXOSKV_CERT=certs/client-admin.pem PAXOSKV_KEY=certs/client-admin.key try tls
 rm -r /var/lib/paxoskv /var/lib/private/paxoskv
 try plain

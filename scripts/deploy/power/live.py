@@ -41,7 +41,7 @@ def install(trial: Path) -> None:
     # The package is installed already, and all machines share the image, so the group may exist.
     commands = manual_block(*FROM_THE_MANUAL["install.sh"]).partition(".whl\n")[2].replace("groupadd", "groupadd -f")
     for node in FOUNDERS:
-        before_boot(trial, f"N={node} PATH=$PATH:/usr/sbin; cd /{TRIAL}/certs\n{commands}")
+        before_boot(trial, f"N={node}; cd /{TRIAL}/certs\n{commands}")
         with (trial.parent / f"etc/paxoskv/node{node}.toml").open("a") as settings:
             settings.writelines(f"{key} = {value}\n" for key, value in layout.SLOW_TIMERS.items())
 

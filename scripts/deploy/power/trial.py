@@ -38,6 +38,7 @@ def _trial() -> None:
     with tempfile.TemporaryDirectory(dir=DIRECTORY) as images, ThreadPoolExecutor(1) as beside:
         root = Path(images, "root")
         machine.fill(root, machine.LEAN)
+        machine.install(root / machine.TRIAL)
         machine.before_boot(root / machine.TRIAL, ". ./lean.sh")
         live.install(root / machine.TRIAL)
         click.echo(f"booting three machines, whose consoles are in {DIRECTORY}")
