@@ -184,9 +184,10 @@ async def test_a_lock_is_taken_once_whatever_happens_to_its_first_write(node, kv
 
 async def test_a_refusal_is_final_and_revokes_nothing(node, kv):
     node.always["acquire"] = reply(replies.DENIED)
+    node.always["rivals"] = refuse(protocol.DENIED)
     with pytest.raises(PermissionDenied):
         await Lock(kv, "name").acquire()
-    assert requests_of(node) == ["acquire", "acquire"]  # with and without the look at the other classes
+    assert requests_of(node) == ["acquire", "rivals"]  # The denial may have been about the keys of the other classes.
 
 
 @pytest.mark.parametrize("wrong", [refuse(protocol.UNAVAILABLE), drop, hold])

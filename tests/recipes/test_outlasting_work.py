@@ -11,6 +11,7 @@ import pytest
 
 from paxoskv import (
     Barrier,
+    ClientClosed,
     Election,
     LeaseLost,
     Lock,
@@ -48,7 +49,7 @@ BLOCKS = {
 KINDS = [*BLOCKS, "lead", "run", "run_forever", "scheduler"]
 PARTIES = ["party", "party that may fail"]
 ERRORS = (
-    dict.fromkeys(["claim", *PARTIES], RuntimeError)
+    dict.fromkeys(["claim", *PARTIES], ClientClosed)
     | {"run": Unavailable}
     | dict.fromkeys(["parts", "lead", "run_forever", "scheduler"])
 )

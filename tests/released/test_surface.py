@@ -42,6 +42,7 @@ def surfaces(request: pytest.FixtureRequest) -> Surfaces:
     """What a released commit offered, and what today's code does."""
     released = record(request.param)
     del released["names"]["paxoskv"]["Lease"]["()"]  # `Client.lease` makes them, no program does
+    del released["names"]["paxoskv"]["TypedWatch"]["()"]  # and `TypedStore.watch` makes these
     return released, result_today(surface)
 
 

@@ -6,10 +6,9 @@ import pytest
 
 from paxoskv import Election, Lock, Registration
 from paxoskv.net import protocol
-from paxoskv.recipes.base.leased_key import LeasedKey
 from paxoskv.recipes.base.waiter_lookup import waiters_now
 from tests.client import serving
-from tests.client.fake import raw, refuse, serve
+from tests.client.fake import raw, serve
 
 LEASE = 0x2ABC << 48
 
@@ -36,23 +35,6 @@ async def test_a_lock_does_not_read_the_data_under_its_name(node, kv):
     async with Lock(kv, "name"):
         assert len((await waiters_now(kv, b"name/.lock/")).entries) == 1
         assert (len(node.received("range")), node.told_keys) == (1, 1)
-
-
-async def test_a_user_who_may_read_only_the_directory_gets_the_lock_and_a_warning(node, kv, caplog, monkeypatch):
-    async def put_without_reading(self, key_of, value, line, conditions):
-        await put(self, key_of, value, b"", conditions)
-
-    def restricted(connection, request):
-        (serve if request[3].startswith(b"name/.lock/") else refuse(protocol.DENIED))(connection, request)
-
-    put = LeasedKey.put
-    monkeypatch.setattr(LeasedKey, "put", put_without_reading)  # A node tells such a user nothing of the line.
-    node.always["range"] = restricted
-    async with Lock(kv, "name", timeout_s=0):
-        assert not await Lock(kv, "name").acquire(blocking=False)
-    [warning] = caplog.messages
-    assert warning.startswith("locks do not wait for etcd's clients unless the user may read all keys under 'name/'")
-    assert "Upgrade the nodes" in warning
 
 
 async def test_the_pages_of_a_line_are_of_one_revision_and_begin_again_after_a_compaction(node, kv, monkeypatch):
