@@ -107,7 +107,7 @@ def test_the_page_its_chart_and_the_readme_show_the_stored_results(stored):
 
 
 def test_every_command_and_every_row_is_on_the_page(stored):
-    assert set(stored.tables) == set(main.commands) - {"page", "bare", "growth"}
+    assert set(stored.tables) == set(main.commands) - {"page", "backup", "bare", "growth"}
     for name in page.COMPARED:
         assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in COMPARISONS[name].rows.split()]
 
