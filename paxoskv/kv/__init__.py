@@ -23,5 +23,5 @@ encoding), `validation` (which commands may enter the log), `state_machine` (app
 Clients use these modules too:
 
 - `key_records`, `replies`, `limits`, `quota_usage`, `members` and `permissions`.
-- `recipe_keys`: the keys and records of locks, jobs and queues.
+- `recipe_keys`: the keys and records of locks, jobs and queues. `queues`: what the operations on a queue do.
 """

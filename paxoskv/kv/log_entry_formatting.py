@@ -66,6 +66,11 @@ def _phrase(command: command_schema.Command) -> str:
             tests = " and ".join(_compare(*compare) for compare in compares)
             steps = f"if {tests} then {_steps(then)} else {_steps(otherwise)}" if compares else _steps(then)
             return f"{command.name}: {steps}"
+        case command_schema.Enqueue(key=key, values=values, spare=spare):
+            return f"enqueue {_shown(key)}, {len(values)} values, {spare} spare numbers"
+        case command_schema.Exchange(key=key, ends=ends, periods=periods, count=count, lease=lease):
+            asked = f"exchange {_shown(key)}, end {len(ends)} claims, pick {count + len(periods)} items"
+            return asked + (f", lease {lease}" if lease else "")
         case command_schema.AuthCommand(action=(kind, *fields)):
             return _ACTIONS[kind].format(*map(_shown, fields))
     named = {name: field for name, field in asdict(command).items() if field and name not in _UNTOLD}

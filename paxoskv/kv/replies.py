@@ -50,6 +50,30 @@ class Found(Struct, array_like=True, gc=False):
     record: Record
 
 
+class PickedItem(Struct, array_like=True, gc=False):
+    """An item that a queue hands out. attempts: including this one. value: None if it is large, and has to be read.
+
+    origin: as `paxoskv.kv.queues.records` encodes it, or None for a plain item. note: what its last claim has left.
+    """
+
+    number: Unsigned
+    attempts: Number
+    value: bytes | None
+    origin: bytes | None
+    note: bytes
+
+
+class DueCron(Struct, array_like=True, gc=False):
+    """A key of a queue whose cron expression is due. record: its encoded record, without the value."""
+
+    item_key: bytes
+    record: bytes
+
+
+CLAIM_LOST, CLAIM_ENDED, VALUE_REPLACED = range(3)
+"""The outcomes of the end of a claim. With the last, a put has changed the item during its run, so it is free again."""
+
+
 class Refused(Exception):
     """The current state does not allow a command, so it changes nothing. code: a reply code from this module."""
 

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import batched
 
 from paxoskv import aio
 from paxoskv.client.arguments import Text
+from paxoskv.client.calls.partial_writes import reporting
 from paxoskv.client.ops import Compare
 from paxoskv.client_process import hooks
 from paxoskv.client_process.native_threads import start_real_thread, work_starter
 from paxoskv.errors import ClientClosed, OutcomeUnknown
 from paxoskv.recipes.base.stoppable import STOP_S
 from paxoskv.recipes.base.work import Ending
+from paxoskv.recipes.queue.batches import BATCH_VALUES_MAX, PutTally, to_values
 from paxoskv.recipes.queue.items import Item
 from paxoskv.recipes.queue.run import ItemWork, check_item_work
 from paxoskv.recipes.queue.worker import Worker
@@ -21,6 +24,7 @@ from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating_pages, leaving, making
 from paxoskv.sync.job_threads import KEPT, Kept, deferred, on_main_thread_end, stop_at_exit
 from paxoskv.sync.store import Lost, Store, asyncio_store
+from paxoskv.sync.tracing import traced_as
 from paxoskv.sync.work_threads import call_in_thread
 
 
@@ -63,9 +67,23 @@ class Queue(Part[aio.Queue]):
     discard = blocking(aio.Queue.discard)
     _pop = acquiring(aio.Queue._pop, aio.Queue._put_back)
 
+    @traced_as(aio.Queue.put_all)
+    def put_all(self, values: Iterable[Text]) -> int:
+        """Add any number of values in their order, in batches, and return how many they were. This is not atomic.
+
+        An error says how many of the first values are stored, and how many of the next ones may be.
+        """
+        parts = batched(
+            to_values(values), BATCH_VALUES_MAX, strict=False
+        )  # A slow generator must not block the loop's thread.
+        with reporting("put_all", tally := PutTally()):
+            for part in parts:
+                self._running().call(self._aio._put_all(part, tally))
+        return tally.written
+
     def get(self, timeout_s: float | None = None) -> bytes:
         """Remove and return the oldest unclaimed value, waiting for one if necessary. See `paxoskv.Queue.get`."""
-        return self._pop(timeout_s).item.value
+        return self._pop(timeout_s).value
 
     def run_forever(
         self,

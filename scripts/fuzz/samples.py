@@ -40,6 +40,7 @@ from scripts.fuzz.noise import Tree
 CLUSTER, NODE, PEER = "f1e1d", 1, 2
 BALLOT = Ballot(3, PEER)
 SEQ = 9
+QUEUE = b"q/.queue/"
 INCARNATIONS = {node: Incarnation(f"incarnation-{node}-1", 1) for node in (1, 2, 3)}
 """As the simulator names them."""
 
@@ -83,7 +84,20 @@ def operation_list(rng: Random, key: bytes, value: bytes) -> list[operations.Ope
     ]
     flat = operations.txn(compares, [operations.put(key, value), *simple, *reads], [operations.delete(key)])
     deep = operations.txn([], [operations.txn(compares[:1], [flat], [flat])])
-    return [*simple, operations.txn([], []), flat, deep]
+    return [*simple, operations.txn([], []), flat, deep, *queue_operations(rng, value)]
+
+
+def queue_operations(rng: Random, value: bytes) -> list[operations.Operation]:
+    """Return one operation on a queue of every kind."""
+    ends = [(rng.randrange(1, 4), rng.randrange(9), rng.randrange(3), True, rng.choice((0, 500)), value)]
+    periods = [(b"k", "* * * * *", "UTC", 60.0, 60.0, 120.0)]
+    return [
+        (operations.ENQUEUE, QUEUE, [value, value], rng.randrange(2)),
+        (operations.SCHEDULE, QUEUE, b"k", value, 60.0, False, "* * * * *", "UTC"),
+        (operations.SCHEDULE, QUEUE, b"k", value, 60.0, True, None, None),
+        (operations.UNSCHEDULE, QUEUE, b"k"),
+        (operations.EXCHANGE, QUEUE, ends, periods, rng.randrange(3), rng.randrange(3), 90_000, 500, rng.randrange(2)),
+    ]
 
 
 def batches(rng: Random) -> list[bytes]:
@@ -165,6 +179,7 @@ def requests(rng: Random) -> list[Tree]:
         (protocol.RANGE, number, mode, b"", b"", rng.randrange(20), rng.randrange(8)),
         (protocol.RANGE, number, mode, b"", b"z", rng.randrange(20), rng.randrange(8), *small),
         (protocol.SIZES, number, mode, key[: small[0]], key[: small[1]], small[2]),
+        (protocol.AWAIT_ITEM, number, QUEUE, *small[:3]),
         (protocol.LS, number, mode, key[: small[0]], key[: small[1]], small[2]),
         (protocol.HISTORY, number, mode, key, *small[:2]),
         (protocol.STATUS, number),

@@ -1,4 +1,7 @@
-"""Customers change 10,000 schedules while workers are killed, paused and deployed, and leaders die."""
+"""Customers change 10,000 schedules while workers are killed, paused and deployed, and leaders die.
+
+Some workers run the previous release.
+"""
 
 import asyncio
 import math
@@ -13,7 +16,9 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from paxoskv import Queue
+from scripts.upgrade import PREVIOUS_RELEASE
 from tests.cluster.clusters import Cluster, environment, mortal
+from tests.released.history import earlier_release
 from tests.support import eventually
 
 SCHEDULES, FREQUENT = 10_000, 200
@@ -25,7 +30,7 @@ WORKER = f"""
 import asyncio, sys, time, paxoskv
 
 def work(item):
-    run = f"{{item.key}} {{item.due.timestamp()}}"
+    run = f"{{item.key}} {{item.due.timestamp()}}" if item.key else f"{{item.value.decode()}} 0"
     began_s = time.time()
     time.sleep(0.3)
     if item.value == b"flaky" and item.attempts == 1:
@@ -79,6 +84,8 @@ class Customers:
             key, at = f"single/{len(self.singles)}", datetime.fromtimestamp(round(time.time()) + 2, UTC)
             await self._queue.put(self._random.choice(["", "flaky"]), key=key, at=at)
             self.singles[key] = at.timestamp()
+            await self._queue.put(key := f"plain/{len(self.singles)}")
+            self.singles[key] = 0
             await asyncio.sleep(0.05)
 
     def promised(self):
@@ -108,11 +115,13 @@ async def runs_in(kv, folder):
     return {(key, float(due_s)): float(one.value) for one in entries for key, due_s in [one.key.decode().split()]}
 
 
-async def test_no_promised_run_is_missed_early_or_stored_twice(cluster: Cluster):
+async def test_no_promised_run_is_missed_early_or_stored_twice(cluster: Cluster, tmp_path):
     async def disturb():
         await eventually(lambda: kv.range("stored/", limit=1), 60)
         workers[0].kill()
         workers[0] = start("blocking")
+        workers[3].kill()
+        workers[3] = start("asyncio", released)
         for _ in range(2):
             leader = await cluster.leader()
             leader.kill()
@@ -126,9 +135,10 @@ async def test_no_promised_run_is_missed_early_or_stored_twice(cluster: Cluster)
         assert await asyncio.to_thread(workers[2].wait, 60) == 0
         workers[2] = start("asyncio")
 
-    def start(kind):
-        command = [*mortal(), sys.executable, "-c", WORKER, cluster.endpoints, kind]
-        worker = stack.enter_context(subprocess.Popen(command, env=environment()))
+    def start(kind, package=None):
+        command = [*mortal(), sys.executable, "-P", "-c", WORKER, cluster.endpoints, kind]
+        path = {"PYTHONPATH": str(package)} if package else {}
+        worker = stack.enter_context(subprocess.Popen(command, env=environment() | path))
         stack.callback(worker.kill)
         return worker
 
@@ -136,15 +146,16 @@ async def test_no_promised_run_is_missed_early_or_stored_twice(cluster: Cluster)
         await asyncio.sleep(0.5)
         return customers.promised() <= (await runs_in(kv, "stored/")).keys()
 
+    earlier_release(PREVIOUS_RELEASE, released := tmp_path / "released")
     async with cluster.connect() as kv:
         customers = Customers(queue := Queue(kv, "tasks"))
         with ExitStack() as stack:
-            workers = [start(kind) for kind in ("asyncio", "blocking", "asyncio")]
+            workers = [start(kind) for kind in ("asyncio", "blocking", "asyncio")] + [start("blocking", released)]
             await customers.add_all()
             faults = asyncio.create_task(disturb())
             await asyncio.gather(faults, customers.keep_changing(faults))
             await eventually(has_all_run, PERIOD_S)
-            assert [worker.poll() for worker in workers] == [None] * 3
+            assert [worker.poll() for worker in workers] == [None] * 4
         assert set((await runs_in(kv, "stored/")).values()) == {1}
         for (key, due_s), began_s in (await runs_in(kv, "began/")).items():
             assert began_s >= due_s

@@ -8,6 +8,9 @@ from paxoskv.internal.msgpack_encoder import pack
 from paxoskv.kv import commands, operations as ops, permissions
 from paxoskv.kv.commands import ABSENT, EXPECT_VALUE, REVISION
 from paxoskv.kv.limits import KvLimits
+from paxoskv.kv.queues.records import Record, decode
+from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
+from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import decode_command
 
 LIMITS = KvLimits(
@@ -79,6 +82,37 @@ def operation(random: Random, depth: int = 1) -> ops.Operation:
         ops.put_with(name, value(random), any_lease(random)),
     ]
     return transaction(random, depth + 1) if depth < 4 and random.random() < 0.2 else random.choice(choices)
+
+
+QUEUE = b"key-3/.queue/"
+
+
+def queue_write(random: Random, machine: Machine) -> ops.Operation:
+    """Return any operation on a queue, or a write to its keys by hand. Most of its ends and periods fit the machine."""
+    keys, store = QueueLayout(QUEUE), machine.store
+    name, due_s, cron = b"k%d" % random.randrange(4), float(random.randrange(9)), random.choice([None, None, "c"])
+    ends = tuple(
+        (keys.number_of(key), record[1] - (random.random() < 0.1), random.randrange(3), random.random() < 0.8, *rest)
+        for key in store.keys_between(keys.claims, keys.items)
+        if (record := store.get(key)) and random.random() < 0.6
+        for rest in [(random.choice([0, 5, 5]), random.choice([b"", b"why"]))]
+    )
+    found = decode((store.get(keys.record(name)) or [None])[0], Record)
+    periods = ((name, "c", None, found.due_s, found.due_s, found.due_s + 1),) if found and cron else ()
+    lease = random.choice([0, 404, *[one.lease for one in machine.list_leases(0, 9)] * 3])
+    picks = random.randrange(4), lease, random.randrange(12_000), 50, random.randrange(2)
+    number = random.randint(0, 3) + int((store.get(keys.last) or [0])[0]) - 3
+    by_hand = random.choice([keys.item, keys.claim, keys.attempts])(max(number, 1))
+    choices = [
+        (ops.ENQUEUE, QUEUE, tuple(value(random) for _ in range(random.randint(1, 2))), random.randrange(2)),
+        *[(ops.SCHEDULE, QUEUE, name, random.choice([b"a", b"b" * 900]), due_s, not cron and due_s < 4, cron, None)]
+        * 2,
+        (ops.UNSCHEDULE, QUEUE, name),
+        *[(ops.EXCHANGE, QUEUE, ends, periods, *picks)] * 4,
+        ops.txn([], [(ops.EXCHANGE, QUEUE, ends, periods, *picks), ops.put(b"refused", b"", 404)]),
+        random.choice([ops.delete(by_hand), ops.put(by_hand, b"1"), ops.delete_range(keys.claims, by_hand)]),
+    ]
+    return random.choice(choices)
 
 
 def compare(random: Random) -> ops.Compare:

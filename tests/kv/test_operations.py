@@ -65,7 +65,8 @@ singles = (
 
 def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cli() -> None:
     steps = [kind for op, kind in OPERATIONS.items() if op not in (commands.CAS, TXN)]
-    calls = [kind.name.replace(" ", "_") for kind in steps if kind.op not in (PUT_WITH, ops.INCR_WITH)]
+    public = [kind for kind in steps if kind.op not in (PUT_WITH, ops.INCR_WITH) and kind.effect != "queue"]
+    calls = [kind.name.replace(" ", "_") for kind in public]  # `Queue` has the calls for the operations on queues.
     lacking = {
         "Step in paxoskv/kv/command_schema.py": [one.name for one in steps if one not in get_args(Step)],
         "paxoskv/kv/apply/execution.py": [one.name for one in steps if one.op not in execution._OPERATIONS],
@@ -80,13 +81,13 @@ def test_every_operation_is_known_to_the_schema_the_model_the_clients_and_the_cl
 
 
 AS_QUICK_AS_A_PUT = (ops.PUT, ops.DELETE, GET, INCR, ops.INCR_WITH)
-NEVER_GROW = (ops.DELETE, ops.DELETE_RANGE)
+NEVER_GROW = (ops.DELETE, ops.DELETE_RANGE, ops.UNSCHEDULE)
 
 
 def test_every_operation_is_in_the_random_logs_and_counts_toward_the_quota_and_the_time_of_a_slot() -> None:
     """The estimates count an unknown operation as free, and their tests see only what the random logs hold."""
     random, machine = Random(1), Machine(KvLimits())
-    drawn = [logs.operation(random) for _ in range(500)]
+    drawn = [logs.operation(random) for _ in range(500)] + [logs.queue_write(random, machine) for _ in range(100)]
     decoded = [decode_command(commands.write(1, 1, 0, one)) for one in drawn if OPERATIONS[one[0]].writes]
     growing = {one.op for one in decoded if GrowthEstimator(machine.store, machine.rights).of(one) > 0}
     steps = [kind for op, kind in OPERATIONS.items() if op != commands.CAS]
@@ -146,7 +147,11 @@ def test_every_operation_has_the_effect_that_it_declares() -> None:
 
 
 def test_the_schema_and_the_model_agree_on_the_permissions_that_an_operation_needs() -> None:
-    for operation, decoded in random_steps():
+    random, machine = Random(1), Machine(KvLimits())
+    on_queues = [logs.queue_write(random, machine) for _ in range(100)]
+    for operation, decoded in random_steps() + [
+        (one, decode_command(commands.write(1, 1, 0, one))) for one in on_queues
+    ]:
         touched = permissions._touched(operation)
         in_model = {(access, start, start + b"\0" if end is None else end) for access, start, end in touched}
         assert set(decoded.needs()) == in_model, (

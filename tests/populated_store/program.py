@@ -119,6 +119,8 @@ async def begin_timed_work(kv: paxoskv.Store, stack: AsyncExitStack) -> None:
             await fail()
     await stack.enter_async_context(queue.claim())
     await queue.put("changed during its run", key="claimed")
+    await queue.put("removed", key="removed")
+    await queue.remove("removed")
     await queue.put("soon", key="soon", at=datetime.fromtimestamp(time.time() + HOUR_S / 2, UTC))
     await queue.put("some day", key="some day", at=SOME_DAY)
     await queue.put("each year", key="each year", cron="@yearly", timezone="Europe/Berlin")

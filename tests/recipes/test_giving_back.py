@@ -92,7 +92,7 @@ async def test_a_value_is_put_back_for_somebody_who_is_cancelled_again_and_again
     await eventually(lambda: node.held, PATIENCE_S)
     await cancel_until_done(getting)
     node.release()
-    await eventually(lambda: len(node.received("put")) == 2, PATIENCE_S)
+    await eventually(lambda: node.received("put"), PATIENCE_S)
     assert await queue.get(PATIENCE_S) == b"1"
 
 
@@ -112,7 +112,7 @@ async def test_a_client_is_closed_when_all_is_given_back(node: FakeNode) -> None
     await asyncio.sleep(0)
     node.release()
     await asyncio.wait([closing, *leaving])
-    assert (node.store.machine.leases, len(node.received("put"))) == (0, 2)
+    assert (node.store.machine.leases, len(node.received("put"))) == (0, 1)
 
 
 async def test_a_client_without_a_connection_finds_one_to_give_back(node: FakeNode) -> None:

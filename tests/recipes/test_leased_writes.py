@@ -76,7 +76,7 @@ async def test_a_claim_costs_two_writes(node, kv):
     requests_of(node)
     async with queue.claim():
         pass
-    assert [name for name in requests_of(node) if name not in ("range", "get")] == ["acquire", "release"]
+    assert [name for name in requests_of(node) if name not in ("status", "await_item")] == ["acquire", "release"]
     assert (node.store.machine.leases, await queue.size()) == (0, 0)
 
 

@@ -1,11 +1,17 @@
 """During a deploy, programs of the previous release and of this one share a queue whose items have keys and times."""
 
+import asyncio
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from paxoskv import sync, testing
+from paxoskv import Queue, sync, testing
+from paxoskv.launcher.process import THIS
+from paxoskv.recipes.queue import fallback
+from scripts.upgrade import PREVIOUS_RELEASE
+from tests.released.history import earlier_release
 from tests.released.old_program import old_program
+from tests.released.only_node import OnlyNode
 
 pytestmark = pytest.mark.cluster
 
@@ -25,3 +31,28 @@ def test_each_release_takes_what_the_other_has_put_and_starts_nothing_early(taki
             assert (item.key, item.value) == ("k", b"from the old one")
         assert old("[key for key, _ in sync.Queue(kv, 'q').scheduled()]") == ["later"]
         assert queue.size() == 0
+
+
+async def test_a_queue_works_through_an_upgrade_and_back_and_never_finishes_it(tmp_path, ports):
+    node, released = OnlyNode(tmp_path, ports), earlier_release(PREVIOUS_RELEASE, tmp_path / "released")
+
+    async def use(kv):
+        queue = Queue(kv, "q")
+        await queue.put("plain")
+        await queue.put("due", key="k", at=datetime.now(UTC))
+        async with queue.claim(60) as item:
+            assert {item.value, await queue.get(60)} == {b"plain", b"due"}
+
+    for build, flags in (released, ["--bootstrap"]), (THIS, []), (released, []):
+        async with node.running(build, *flags) as kv:
+            await use(kv)
+    async with node.running(THIS) as kv:
+        waiting = asyncio.create_task(Queue(kv, "waits").get(60))
+        await use(kv)
+        assert await fallback.is_needed(kv)
+        finishing = await asyncio.create_subprocess_exec(*THIS, "upgrade", "finish", "--endpoints", node.endpoint)
+        assert await finishing.wait() == 0
+        assert not await fallback.is_needed(kv)
+        await use(kv)
+        await Queue(kv, "waits").put("v")
+        assert await waiting == b"v"

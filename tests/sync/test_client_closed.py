@@ -75,9 +75,9 @@ def test_stopping_the_jobs_of_a_client_hides_no_bug(node, monkeypatch):
 
 
 async def test_a_failed_item_hides_no_bug(node, monkeypatch):
-    monkeypatch.setattr("paxoskv.recipes.queue.claims.ClaimWriter.fail", fail)
+    monkeypatch.setattr("paxoskv.recipes.queue.claims.Claims.end", fail)
     async with paxoskv.connect(node.endpoint, timeout_s=60) as kv:
-        await (queue := paxoskv.Queue(kv, "name")).put("item")
+        await (queue := paxoskv.Queue(kv, "name", retry_delay_s=1)).put("item")
         with pytest.raises(RuntimeError, match="a bug"):
             async with queue.claim():
                 raise KeyError

@@ -12,15 +12,15 @@ Trouble = Literal["parked", "overdue"]
 """The items that need a person. A backlog of ready items is no fault, because that is what a queue is for."""
 
 OVERDUE_S = 60.0
-"""A waiting item is overdue when it has been due for this long. A worker with a free place takes it at once."""
+"""A due key is overdue when it has waited this long, and no consumer has taken anything from its queue meanwhile."""
 
 
 class QueueReport(Struct, array_like=True):
     """How many items of a queue are in each state."""
 
     name: bytes
-    waiting: Number  # for their time, or for a worker to see that it has come
-    ready: Number
+    waiting: Number  # for their time
+    ready: Number  # including the keys whose time has come
     claimed: Number
     retrying: Number
     parked: Number

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Final
 
 from sortedcontainers import SortedList
 
 from paxoskv.kv.recipe_keys.job_runs import FOLDER
-from paxoskv.kv.recipe_keys.queue_keys import is_mark
+from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, is_mark
+from paxoskv.kv.state.free_items import FreeItems
 
 DOT: Final = ord(".")
 """Every key of the index has it. A search for one byte rules out most others, several times sooner than `add` does."""
@@ -17,9 +18,10 @@ DOT: Final = ord(".")
 class RecipeIndex:
     """job_keys: the sorted keys in the folders of jobs. queue_marks: the sorted keys `NAME/.queue/last`."""
 
-    __slots__ = ("job_keys", "queue_marks")
+    __slots__ = ("free_items", "job_keys", "queue_marks")
 
-    def __init__(self) -> None:
+    def __init__(self, stored: Container[bytes]) -> None:
+        self.free_items = FreeItems(stored)
         self.job_keys: SortedList = SortedList()
         self.queue_marks: SortedList = SortedList()
 
@@ -27,15 +29,19 @@ class RecipeIndex:
         """Take note of a new key of the store."""
         if key.find(FOLDER, 1) > 0:
             self.job_keys.add(key)
-        if is_mark(key):
-            self.queue_marks.add(key)
+        if DIRECTORY in key:
+            self.free_items.note(key, exists=True)
+            if is_mark(key):
+                self.queue_marks.add(key)
 
     def remove(self, key: bytes) -> None:
         """Forget a key that has left the store."""
         if key.find(FOLDER, 1) > 0:
             self.job_keys.remove(key)
-        if is_mark(key):
-            self.queue_marks.remove(key)
+        if DIRECTORY in key:
+            self.free_items.note(key, exists=False)
+            if is_mark(key):
+                self.queue_marks.remove(key)
 
     def add_all(self, keys: Iterable[bytes]) -> None:
         """Take note of many new keys."""
@@ -45,6 +51,6 @@ class RecipeIndex:
 
     def remove_all(self, keys: Iterable[bytes]) -> None:
         """Forget many keys."""
-        for key in keys if self.job_keys or self.queue_marks else ():
+        for key in keys if self.job_keys or self.queue_marks or self.free_items.item_count else ():
             if DOT in key:
                 self.remove(key)

@@ -12,7 +12,7 @@ from itertools import islice
 
 from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
-from paxoskv.kv.key_records import CREATED, LEASE, header, is_deadline
+from paxoskv.kv.key_records import CREATED, LEASE, MODIFIED, header, is_deadline
 from paxoskv.kv.recipe_keys import queue_reports
 from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, MARK, QueueLayout
 from paxoskv.kv.recipe_keys.queue_reports import QueueReport, Trouble
@@ -26,9 +26,9 @@ from paxoskv.node.reads.view import View
 QUEUES = 50
 """The queues in one page."""
 _CHUNK = 100
-"""The claims or items that are visited in one step."""
-_SEEKS = 6
-"""A report counts three folders, and finds the first keys of three."""
+"""The claims that are visited in one step."""
+_SEEKS = 9
+"""A report counts four intervals, and finds the first keys of five."""
 
 
 def page(view: View, prefix: bytes, start: bytes, text: bytes = b"") -> Steps[tuple[list[QueueReport], bytes | None]]:
@@ -72,17 +72,20 @@ def _may_read(view: View, name: bytes) -> bool:
 def _report(view: View, name: bytes) -> Steps[QueueReport]:
     keys = QueueLayout(name + DIRECTORY)
     claimed, retrying = yield from _count_claims(view, keys)
-    created = yield from _first_ready(view, keys)
-    store, now_s = view.machine.store, time.time()
+    store, times, now_s = view.machine.store, view.source.timekeeper.times, time.time()
+    created = _first_ready(store, keys)
     waiting, items, parked = (
         store.stored_count(folder, prefix_end(folder)) for folder in (keys.all_waiting, keys.items, keys.all_parked)
     )
     ready = max(items - claimed - retrying, 0)  # Items may have been finished since their claims were counted.
     put_s = view.time_s(created, now_s) if created and ready else None
-    age_s = None if put_s is None else max(now_s - put_s, 0.0)
-    is_overdue = _is_overdue(store, keys, view.source.timekeeper.times)
+    ages_s = None if put_s is None else max(now_s - put_s, 0.0), _due_for_s(store, keys, times, now_s)
+    age_s = max((one for one in ages_s if one is not None), default=None)
+    due = store.stored_count(keys.all_waiting, keys.waiting(int(now_s * 1000) + 1, b""))
     view.looked_at += _SEEKS * SEEK_KEYS
-    return QueueReport(name, waiting, ready, claimed, retrying, parked, age_s, is_overdue)
+    return QueueReport(
+        name, waiting - due, ready + due, claimed, retrying, parked, age_s, _is_overdue(store, keys, times)
+    )
 
 
 def _count_claims(view: View, keys: QueueLayout) -> Steps[tuple[int, int]]:
@@ -101,16 +104,11 @@ def _count_claims(view: View, keys: QueueLayout) -> Steps[tuple[int, int]]:
     return claimed, retrying
 
 
-def _first_ready(view: View, keys: QueueLayout) -> Steps[int | None]:
+def _first_ready(store: Store, keys: QueueLayout) -> int | None:
     """Return the revision that has created the first item without a claim."""
-    for items in _chunks(view, keys.items):
-        packed = view.machine.store.packed
-        for key in items:
-            if not packed(keys.claims + key.removeprefix(keys.items)) and (item := packed(key)):
-                return int(header(item)[CREATED])
-        if len(items) == _CHUNK:
-            yield
-    return None
+    lanes = (store.recipes.free_items.between(tried, keys.items, prefix_end(keys.items)) for tried in (False, True))
+    first = min(filter(None, (next(lane, None) for lane in lanes)), default=None)
+    return None if first is None or (item := store.packed(first)) is None else int(header(item)[CREATED])
 
 
 def _chunks(view: View, folder: bytes) -> Iterator[list[bytes]]:
@@ -121,14 +119,23 @@ def _chunks(view: View, folder: bytes) -> Iterator[list[bytes]]:
         at = chunk[-1] + b"\0"
 
 
-def _is_overdue(store: Store, keys: QueueLayout, times: Times) -> bool:
-    """Whether the first waiting item is overdue. One that was put with a time in the past is due only since its put."""
+def _due_for_s(store: Store, keys: QueueLayout, times: Times, now_s: float) -> float | None:
+    """Return for how long the first waiting key has been due. One with a time in the past is due only since its put."""
     key = _first(store, keys.all_waiting)
     if key is None or (packed := store.packed(key)) is None:
-        return False
+        return None
+    due_s = max(keys.split_waiting(key)[0] / 1000, min(times.of(header(packed)[CREATED], now_s) or 0.0, now_s))
+    return now_s - due_s if due_s <= now_s else None
+
+
+def _is_overdue(store: Store, keys: QueueLayout, times: Times) -> bool:
+    """Whether a key has been due for long, and the queue has stood still. Each pick beside a due key writes `turn`."""
     now_s = time.time()
-    due_s = max(keys.split_waiting(key)[0] / 1000, times.of(header(packed)[CREATED], now_s) or 0.0)
-    return now_s - due_s >= queue_reports.OVERDUE_S
+    if (due_for_s := _due_for_s(store, keys, times, now_s)) is None or due_for_s < queue_reports.OVERDUE_S:
+        return False
+    turn = store.packed(keys.turn)
+    picked_s = None if turn is None else times.of(header(turn)[MODIFIED], now_s)
+    return picked_s is None or now_s - picked_s >= queue_reports.OVERDUE_S
 
 
 def _first(store: Store, folder: bytes) -> bytes | None:

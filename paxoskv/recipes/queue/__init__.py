@@ -1,10 +1,12 @@
 """A queue, its consumers, and its items with a key or a time.
 
+The store decides who gets which item, by the rules in `paxoskv.kv.queues`.
+
 Where to start reading: `queue`, then `items` (what a consumer receives).
 
-- Taking an item: `free_items` finds one, `claims` claims it, and `removal` removes it. `consumer_memory` is what
-  consumers keep between their calls.
-- Keys and times: `records` decides, `schedules` reads and writes, `mover` moves what is due, and `sweep` deletes what
-  is left over. `clock_check` notices a wrong date.
+- `operations` sends an operation to the store, or to `fallback` until an upgrade is finished.
+- Putting: `batches` puts many values, and `schedules` those with a key or a time.
+- Taking: `waiting` waits until something is ready, `claims` claims it, and `removal` removes it. `clock_check`
+  notices a wrong date, and `sweep` deletes what is left over.
 - `worker` claims items for as long as a program runs, and `run` calls the work for one of them.
 """

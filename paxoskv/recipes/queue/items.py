@@ -7,13 +7,15 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
+from urllib.parse import quote
 
 from paxoskv.client.arguments import to_int, to_seconds
 from paxoskv.client.lease_arguments import attachment
 from paxoskv.client.ops import Compare
 from paxoskv.errors import BadRequest
+from paxoskv.kv.queues.records import Origin, to_ms
 from paxoskv.recipes.jobs.decisions import LONGEST_S
-from paxoskv.recipes.queue.records import Origin, Writes
+from paxoskv.recipes.queue.operations import Writes
 
 _FIRST_BACKOFF_S = 1.0
 
@@ -37,11 +39,13 @@ class Item(_Pair):
     """An item from a queue. number: increases with each item. value: the value that was put.
 
     The other attributes are no part of the tuple, which unpacks as a pair.
+    id: text that no other item of the cluster has, also after a restore. It is the same for every attempt.
     attempts: how often it was claimed, 1 the first time. error: why the last attempt at a parked item has failed.
     key, due: what it was put with, and the time that it is for, in UTC. Both are None after a plain `put`.
     Only the work of `run_forever` gets an item with `guard`, `lost`, `is_lost` and `then`.
     """
 
+    id = ""
     attempts = 1
     key: str | None = None
     due: datetime | None = None
@@ -90,12 +94,20 @@ class Item(_Pair):
         return self._controls
 
 
-def item_of(number: int, value: bytes, attempts: int, origin: Origin | None) -> Item:
-    """Return an item with the key and the time of its origin."""
+def item_of(queue: bytes, number: int, value: bytes, attempts: int, origin: Origin | None) -> Item:
+    """Return an item with its id, and with the key and the time of its origin. queue: the whole name."""
     item = Item(number, value, attempts)
+    item.id = f"{quote(queue)}:{number if origin is None else _serial_of(number, origin)}"
     if origin is not None:
         item.key, item.due = origin.key, datetime.fromtimestamp(origin.due_s, UTC)
     return item
+
+
+def _serial_of(number: int, origin: Origin) -> str:
+    """Name the put of an item's value, and the time of a cron expression. A put of 0.17.0 has drawn no serial."""
+    if not origin.is_repeated:
+        return str(origin.serial or number)
+    return f"{origin.serial or '~' + quote(origin.key)}@{to_ms(origin.due_s)}"
 
 
 @dataclass(frozen=True)

@@ -1,46 +1,56 @@
-"""Deletes the origins, records and reasons whose items have gone. Consumers that know nothing of keys leave them."""
-
-from __future__ import annotations
+"""Deletes the counters, origins, records and reasons whose items have gone, as after a deletion by hand."""
 
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 from paxoskv.client import ops
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.errors import TooLarge
+from paxoskv.kv.queues.records import Origin, decode, encode, used_up
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout, digits
 from paxoskv.net.protocol import prefix_end
-from paxoskv.recipes.queue import records
-from paxoskv.recipes.queue.records import Origin, Writes, decode
+from paxoskv.recipes.queue.operations import Writes
 
+SWEEP_S = 60.0
 _PAGE_KEYS = 1000
 _DELETIONS_MAX = 25
 """Each takes up to four operations of a transaction."""
 
 
+def deleting_key(keys: QueueLayout, number: int, origin: Origin) -> ops.Operation[Any]:
+    """Return an operation that deletes the record of an item's key, if that stands for nothing but this item."""
+    record = keys.record(origin.key.encode())
+    return ops.txn([ops.value(record, "=", encode(used_up(number, origin)))], [ops.delete(record)])
+
+
 class Sweeper:
-    """Looks at one page at a time, so that its cost does not grow with the queue.
+    """Looks at one page of each folder at a time, so that its cost does not grow with the queue."""
 
-    places: for the origins and the reasons, the number at which the next page begins. It is updated.
-    """
-
-    def __init__(self, kv: Store, keys: QueueLayout, places: dict[bytes, int]) -> None:
+    def __init__(self, kv: Store, keys: QueueLayout) -> None:
         self._kv = kv
         self._keys = keys
-        self._places = places
+        self._places: dict[bytes, int] = {}  # For each folder, this has the number at which its next page begins.
+        self._due_s: float | None = None
 
-    async def sweep(self) -> bool:
-        """Delete some leftovers, and return whether there were any. Raises: PaxoskvError."""
-        keys = self._keys
-        found = await asyncio.gather(
-            self._sweep(keys.origins, self._of_origin), self._sweep(keys.reasons, lambda _, one: [ops.delete(one.key)])
-        )
-        return any(found)
+    async def sweep_if_due(self, must_stop: Callable[[], bool]) -> None:
+        """Once in SWEEP_S, delete leftovers until a look finds none, or the caller has other work."""
+        keys, now_s = self._keys, asyncio.get_running_loop().time()
+        is_due = self._due_s is not None and now_s >= self._due_s
+        if is_due or self._due_s is None:
+            self._due_s = now_s + SWEEP_S
+        while is_due and not must_stop():
+            found = [
+                await self._sweep(folder, lambda _, one: [ops.delete(one.key)])
+                for folder in (keys.counters, keys.reasons)
+            ]
+            is_due = await self._sweep(keys.origins, self._of_origin) or any(found)
 
     def _of_origin(self, number: int, entry: Entry) -> Writes:
-        return records.leftovers(self._keys, number, decode(entry, Origin)) or [ops.delete(entry.key)]
+        origin = decode(entry.value, Origin)
+        return [ops.delete(entry.key), *([] if origin is None else [deleting_key(self._keys, number, origin)])]
 
     async def _sweep(self, directory: bytes, deletions: Callable[[int, Entry], Writes]) -> bool:
         keys, kind = self._keys, directory.removeprefix(self._keys.base)

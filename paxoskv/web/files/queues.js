@@ -39,8 +39,9 @@ function listed(place, { queues }) {
 function showQueue(queue) {
   const { id, waiting, ready, claimed, retrying, parked, oldest_ready_s, is_overdue } = queue;
   const cells = [
-    is_overdue ? h("strong", {}, `${count(waiting)} (overdue)`) : count(waiting),
-    ...[ready, claimed, retrying].map(count),
+    count(waiting),
+    is_overdue ? h("strong", {}, `${count(ready)} (overdue)`) : count(ready),
+    ...[claimed, retrying].map(count),
     parked ? h("strong", {}, count(parked)) : "0",
     oldest_ready_s === null ? "–" : duration(oldest_ready_s),
   ];

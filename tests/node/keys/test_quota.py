@@ -435,3 +435,12 @@ def test_sessions_are_closed_only_beyond_their_room_and_a_bounded_number_at_a_ti
         assert leader.proposals.quota.evictions() == []
         leader.machine.session_table.open(leader.machine.now_ms)
     assert len(leader.proposals.quota.evictions()) == 3
+
+
+def test_small_commands_that_put_many_items_of_a_queue_are_checked_while_they_are_in_flight():
+    """Each adds a hundred times its own size, and three of them fill the store."""
+    leader = Leader()
+    enqueue = ops.ENQUEUE, b"q" * 3000 + b"/.queue/", [b""] * 100, 0
+    numbers = [leader.submit(leader.next(enqueue)) for _ in range(4)]
+    leader.settle()
+    assert [leader.answers.got[number][0] == protocol.OK for number in numbers] == [True, True, True, False]

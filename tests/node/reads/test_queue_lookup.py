@@ -74,6 +74,19 @@ async def test_an_item_is_overdue_a_minute_after_its_time_and_its_put(due_ago_s,
     assert await node.run(queue_lookup.count(view.machine, times)) == {"parked": 0, "overdue": is_overdue}
 
 
+@pytest.mark.parametrize(("picked_ago_s", "is_overdue"), [(59, False), (61, True)])
+@on_virtual_time
+async def test_due_keys_are_ready_and_not_overdue_while_their_queue_moves(picked_ago_s, is_overdue):
+    node = LiveNode()
+    await node.put(KEYS.last, *(KEYS.waiting(int(NOW_S - ago_s) * 1000, b"k") for ago_s in (900, 800, -5)))
+    await node.put(KEYS.turn)
+    view = node.view()
+    ages_s = {view.machine.revision: picked_ago_s}
+    view.source.timekeeper.times = SimpleNamespace(of=lambda revision, now_s: now_s - ages_s.get(revision, 1000))
+    report = await report_of(node)
+    assert (report.waiting, report.ready, report.oldest_ready_s, report.is_overdue) == (1, 2, 900, is_overdue)
+
+
 @pytest.mark.parametrize("claims", [0, 20_000])
 @on_virtual_time
 async def test_only_claims_cost_time_and_other_work_goes_on_between_them(claims):
@@ -90,4 +103,4 @@ async def test_only_claims_cost_time_and_other_work_goes_on_between_them(claims)
     assert max(costs) < 1000
     assert len(costs) <= 1 + claims // 50
     report = await report_of(node)
-    assert (report.waiting, report.ready, report.claimed) == (25_000, 25_000 - claims, claims)
+    assert (report.waiting, report.ready, report.claimed) == (0, 50_000 - claims, claims)  # The due keys are ready.

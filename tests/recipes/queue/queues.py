@@ -4,6 +4,9 @@ import pytest
 
 from paxoskv.aio import Queue
 
+only_operations = pytest.mark.parametrize("either_way", ["operations"], indirect=True)
+only_fallback = pytest.mark.parametrize("either_way", ["fallback"], indirect=True)
+
 
 async def fail(queue, error=ZeroDivisionError):
     with pytest.raises(error):

@@ -14,12 +14,14 @@ from paxoskv.client.arguments import parse_endpoints
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from paxoskv.recipes.base import clock_periods
 from tests.client.fake import FakeNode
-from tests.recipes.queue.queues import fail, take
+from tests.recipes.queue.queues import fail, only_operations, take
 from tests.support import eventually
 from tests.virtual_time import in_thread
 
 KEYS = QueueLayout(b"name/.queue/")
 EACH_MINUTE = "* * * * *"
+
+pytestmark = pytest.mark.usefixtures("either_way")
 
 each_way = pytest.mark.parametrize("how", ["get", "claim"])
 
@@ -78,13 +80,12 @@ async def test_an_earlier_time_wakes_a_waiting_consumer(node, other, queue):
     await queue.put("late", at=after(3600))
     getting = [asyncio.create_task(queue.get()) for _ in range(5)]
     await asyncio.sleep(10)
-    assert sum(len(connection.watches) for connection in node.connections) == len(getting) + 1
     await Queue(other, "name").put("early", at=after(5))
     done, waiting = await asyncio.wait(getting, timeout=5.1)
     assert [task.result() for task in done] == [b"early"]
     for task in waiting:
         task.cancel()
-    await eventually(lambda: not any(connection.watches for connection in node.connections), 30)
+    await eventually(lambda: not node.store.queue_waiters, 30)
 
 
 async def test_a_due_item_joins_a_backlog_that_never_ends(queue):
@@ -166,14 +167,14 @@ async def test_a_put_that_changes_nothing_writes_nothing(kv, queue, when):
 
 
 @pytest.mark.parametrize("when", [{"cron": "0 * * * *"}, {"at": datetime(2000, 1, 1, tzinfo=UTC)}, {}], ids=str)
-async def test_a_new_value_reaches_the_retry_of_an_item(kv, when, ageing, set_date):
+async def test_a_new_value_starts_with_new_attempts_and_no_delay(kv, when, ageing, set_date):
     queue = Queue(kv, "name", retry_delay_s=5)
     await queue.put("bad", key="k", **when)
     set_date(3600)
     failed = await fail(queue)
     await queue.put("good", key="k", **when)
-    async with queue.claim(6) as item:
-        assert (item.number, item.value, item.attempts) == (failed.number, b"good", 2)
+    async with queue.claim(0) as item:
+        assert (item.number, item.value, item.attempts) == (failed.number, b"good", 1)
     assert await values(queue) == []
 
 
@@ -366,18 +367,19 @@ async def test_stray_and_damaged_keys_block_nothing(kv, queue):
 
 
 @each_way
-async def test_a_consumer_names_a_stray_key_among_the_items_and_ignores_one_beside_them(kv, queue, how):
+async def test_a_consumer_ignores_a_stray_key_among_the_items_or_beside_them(kv, queue, how):
     taking = asyncio.create_task(take(queue, how, 60))
     await asyncio.sleep(1)
     await kv.put(KEYS.base + b"documentation", "")
     await queue.put("v")
     assert await taking == b"v"
     await kv.put(KEYS.items + b"1", "")
-    with pytest.raises(BadRequest, match=r"'name/\.queue/items/1' does not belong"):
+    with pytest.raises(TimeoutError):
         await take(queue, how, 0)
 
 
 @pytest.mark.parametrize("operations_max", [128, 16])
+@only_operations
 async def test_a_waiting_consumer_sweeps_what_belongs_to_no_item(node, kv, operations_max):
     node.store.limits = replace(node.store.limits, txn_operations_max=operations_max)
     queue = Queue(kv, "name", max_attempts=1, retry_delay_s=3600)
@@ -389,7 +391,7 @@ async def test_a_waiting_consumer_sweeps_what_belongs_to_no_item(node, kv, opera
         await finish_as_released(kv, number)
     await kv.put(KEYS.reason(200), "its item was discarded")
     with pytest.raises(TimeoutError):
-        await queue.get(61)
+        await queue.get(70)
     assert await stored(kv) == kept
 
 
@@ -407,7 +409,7 @@ async def test_a_worker_far_ahead_of_every_node_moves_nothing_and_puts_no_schedu
     await queue.put("now", key="k")
     assert await queue.get(0) == b"now"
     node.date_offset_s = -59
-    assert await queue.get(0) == b"v"
+    assert await queue.get(6) == b"v"
 
 
 async def test_one_node_with_a_wrong_date_stops_no_move(node):

@@ -12,7 +12,7 @@ from paxoskv.recipes.base.retry import cancel_all
 from tests.client.fake import refuse
 from tests.recipes.queue.queues import take
 
-STEPS = {"get": ["range", "watch", "txn"], "claim": ["range", "watch", "acquire", "get", "release", "release revoke"]}
+STEPS = {"get": ["await_item", "txn"], "claim": ["await_item", "acquire", "release", "release revoke"]}
 
 
 @pytest.mark.parametrize("status", [protocol.OVERLOADED, protocol.DENIED, protocol.UNAVAILABLE])
@@ -29,7 +29,7 @@ async def test_a_consumer_gets_every_item_once_after_a_refusal_of_any_of_its_ste
     node.always |= dict.fromkeys(steps.split(), refuse(status))
     consumer = asyncio.create_task(consume())
     await asyncio.sleep(0.5)
-    await Queue(other, "name").put("during")
+    await other.put("name/.queue/items/0000000000000000", "during")  # The put of a queue could be refused too.
     await asyncio.sleep(3)
     assert all(map(node.received, steps.split()))
     node.always.clear()

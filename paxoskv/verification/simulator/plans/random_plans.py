@@ -66,7 +66,7 @@ def draw(seed: int, nodes: int | None = None, kinds: Sequence[str] = ALL) -> Pla
         limits=_limits(rng) if tiny else {},
         knobs={TICK: tick_s, **knobs, **_life(seed), **_large_state(seed), **_pipelining(seed), **_skimming(seed)},
         mood={"base_s": rng.choice((0.00005, 0.0005)), "delay_s": rng.choice((0.0001, 0.001, 0.005))},
-        habits=_habits(rng, safety_s / programs) | _locks(seed),
+        habits=_habits(rng, safety_s / programs) | _locks(seed) | _queues(seed),
         programs=programs,
         turn_s=rng.choice((0.0, 0.00005, 0.002)),
         sync_s=rng.choice((0.0001, 0.0005, 0.005)),
@@ -188,6 +188,11 @@ def _pipelining(seed: int) -> dict[str, float]:
 def _skimming(seed: int) -> dict[str, float]:
     """Let some runs treat the journal as large: a node then starts without verifying the values of chosen slots."""
     return {"paxoskv.storage.journal.SKIMMED_BYTES_MIN": 1} if Random(f"{seed}/skimming").random() < 0.3 else {}
+
+
+def _queues(seed: int) -> dict[str, float]:
+    """Let the programs of some runs use a queue."""
+    return {"queues": 0.1} if Random(f"{seed}/queues").random() < 0.25 else {}
 
 
 def _locks(seed: int) -> dict[str, float]:

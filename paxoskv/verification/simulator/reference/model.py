@@ -339,7 +339,7 @@ class Model:
         overdue = {key: record for key, record in self._keys.items() if record[4] in self._overdue}
         self.beside_overdue += bool(overdue)
         live = {key: record for key, record in self._keys.items() if key not in overdue}
-        trial = Trial(live, self.revision, room, self.limits, self.now_ms, self._is_large)
+        trial = Trial(live, self.revision, room, self.limits, self.now_ms, self._is_large, overdue)
         try:
             outcome = trial.run(deed)
         except Refusal as refusal:

@@ -5,13 +5,19 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
+from msgspec import convert
+
 from paxoskv.kv import commands, operations as ops, replies
+from paxoskv.kv.command_schema import KINDS
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import Operation
+from paxoskv.kv.queues import rules
 from paxoskv.kv.replies import Result
 from paxoskv.verification.simulator.reference.model_history import Interval, Record
+from paxoskv.verification.simulator.reference.model_queues import ModelQueue
 
 EXPIRES_BY_ITSELF = 1 << 62
 """Stored in place of a lease, added to the log time up to which the key lives."""
@@ -39,7 +45,7 @@ class Trial:
     wrote: whether a key was written or removed, which makes a revision.
     values: the written values, in order. An appended text counts as one.
     index: of the current operation, in the order of execution. leases: how many keys each one may hold.
-    is_large: whether the log has the feature LARGE_STORE.
+    is_large: whether the log has the feature LARGE_STORE. overdue: the keys that have expired, and are still stored.
     """
 
     def __init__(
@@ -50,7 +56,9 @@ class Trial:
         limits: KvLimits,
         now_ms: int,
         is_large: bool,
+        overdue: Mapping[bytes, Record],
     ) -> None:
+        self._overdue = overdue
         self.keys = dict(keys)
         self.wrote = False
         self.values: list[bytes] = []
@@ -72,11 +80,11 @@ class Trial:
         if op == ops.TXN:
             return self._whole_txn(*arguments)
         result = self._operate(command)
-        if op == ops.PUT:
+        if op in (ops.PUT, ops.SCHEDULE):
             return (replies.APPLIED,)
         if op == ops.PUT_WITH:
             return (replies.APPLIED if result[0] else replies.COMPARE_FAILED, result[1])
-        return (replies.APPLIED, *result) if op == ops.DELETE_RANGE else (replies.APPLIED, result)
+        return (replies.APPLIED, *result) if op in (ops.DELETE_RANGE, ops.EXCHANGE) else (replies.APPLIED, result)
 
     # Transactions
 
@@ -219,6 +227,22 @@ class Trial:
             raise Refusal(replies.REPLY_TOO_LARGE)
         return len(found), int(len(told) < len(passed)), tuple(told)
 
+    # Queues
+
+    def _on_queue(self, *fields: Any, op: int) -> Any:
+        now = EXPIRES_BY_ITSELF + self._now_ms
+        keys = ModelQueue(fields[0], self.keys, self._overdue, self._write, self._delete, self._draw, now)
+        operation: Any = convert((op, *fields), KINDS[op])
+        return rules.carry_out(keys, operation)
+
+    def _draw(self, key: bytes, count: int) -> int:
+        before = self._revision - 1
+        first = max(self._incr(key, 0) + 1, before if before >= 10**15 else 1)
+        if first + count > 2**63:
+            raise Refusal(replies.NUMBER_OVERFLOW)
+        self._write(key, b"%d" % (first + count - 1), 0)
+        return first
+
     # Helpers
 
     def _count(self, keys: list[bytes]) -> None:
@@ -284,6 +308,7 @@ class Definition(NamedTuple):
     reveals: bool
     revealing_options: int = 0
     has_interval: bool = False
+    is_on_queue: bool = False
 
 
 OPERATIONS = {
@@ -302,6 +327,10 @@ OPERATIONS = {
     ),
     ops.RANGE: Definition(Trial._range, writes=False, reveals=True, has_interval=True),
     ops.RANGE_WITH: Definition(Trial._range_with, writes=False, reveals=True, has_interval=True),
+    **{
+        op: Definition(partial(Trial._on_queue, op=op), writes=True, reveals=True, is_on_queue=True)
+        for op in (ops.ENQUEUE, ops.SCHEDULE, ops.UNSCHEDULE, ops.EXCHANGE)
+    },
 }
 
 

@@ -140,6 +140,11 @@ def _touched(deed: Deed) -> list[Touch]:
             touch for branch in (then, otherwise) for one in branch for touch in _touched(one)
         ]
     definition = OPERATIONS[op]
+    if op == ops.ENQUEUE:
+        last = arguments[0] + b"last"
+        return [(WRITE, arguments[0] + b"items/", arguments[0] + b"items0"), (READ, last, None), (WRITE, last, None)]
+    if definition.is_on_queue:
+        return [(access, arguments[0], arguments[0][:-1] + b"0") for access in (READ, WRITE)]
     start, end = arguments[:2] if definition.has_interval else (arguments[0], None)
     options = arguments[3] if definition.revealing_options else 0
     does = [READ] if definition.reveals or options & definition.revealing_options else []
@@ -154,6 +159,8 @@ def _attached(deed: Deed) -> list[int]:
     if op in _TXNS:
         leases = [lease for branch in arguments[1:3] for one in branch for lease in _attached(one)]
         return [lease for lease in leases if op != commands.ACQUIRE or lease != arguments[3]]
+    if op == ops.EXCHANGE:
+        return [arguments[4]] if arguments[4] else []
     if op == ops.PUT_WITH and arguments[3] & ops.EXPIRES:
         return []
     return [arguments[2]] if op in (ops.PUT, ops.PUT_WITH) and arguments[2] else []

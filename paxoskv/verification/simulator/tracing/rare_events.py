@@ -141,6 +141,7 @@ MARKS: dict[str, str] = {
     "store is full": "a write is refused because the data has reached the quota (P60)",
     "store has room again": "a large value is accepted after such a refusal (P60)",
     "lock has waiters": "the reply to ACQUIRE lists earlier keys of the line (P27)",
+    "claim ended": "one command ends the claim of a queue's item, and picks the next item (P88)",
     "holder told": "a holder hears that its key is gone, although its lease has another one (P27)",
     "lock released": "one command writes a result and ends a lease (P27)",
     "outcome unknown": "a client gives up a write that may have been applied",

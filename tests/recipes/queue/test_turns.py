@@ -1,4 +1,4 @@
-"""With a delay for retries, every item of a queue gets its turn, however many others keep failing."""
+"""With a delay for retries, every item of a queue gets its turn, however many others keep failing (P89)."""
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
@@ -7,13 +7,12 @@ import pytest
 
 from paxoskv import aio
 from paxoskv.aio import Queue
-from paxoskv.errors import LeaseLost, PermissionDenied
-from paxoskv.net import protocol
+from paxoskv.errors import LeaseLost
 from paxoskv.recipes.base.retry import cancel_all
-from tests.client.fake import refuse, serve
+from tests.client.fake import serve
 from tests.recipes.queue.queues import fail, filled
 
-pytestmark = pytest.mark.usefixtures("unwatched")
+pytestmark = pytest.mark.usefixtures("either_way", "unwatched")
 
 BAD, GOOD = "inf", "0"
 
@@ -49,8 +48,8 @@ async def work(queue, turns, pause_s=0, error=ValueError):
     return done
 
 
-async def on_detour(node, kv, *later, retry_delay_s=3, **options):
-    """Return a queue whose first item is free again, although its retry has only just failed by the worker's clock."""
+async def with_a_free_retry(node, kv, *later, retry_delay_s=3, **options):
+    """Return a queue whose first item is free again after two attempts."""
     queue = await filled(kv, "2", *later, retry_delay_s=retry_delay_s, **options)
     for _ in range(2):
         await fail(queue)
@@ -78,20 +77,6 @@ async def test_good_items_pass_with_several_workers_that_make_a_queue_for_each_i
     assert sorted(number for done in results for number in done) == list(range(25, 45))
 
 
-@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
-async def test_workers_that_share_a_client_continue_the_detour_that_has_come_furthest(node, kv, order):
-    """If it ended while a worker paused, they would start over again and again, and never reach the good items."""
-    queue = await filled(kv, BAD, BAD, GOOD, retry_delay_s=3)
-    await kv.put_many({queue._keys.attempts(number): "1" for number in (1, 2)})
-    claims = [queue.claim(0), queue.claim(0)]
-    for claim in claims:
-        await claim.__aenter__()
-    for index in order:
-        await claims[index].__aexit__(ValueError, ValueError(), None)
-    node.store.pass_time(3.01)
-    assert await work(queue, 1) == [3]
-
-
 async def test_good_items_pass_although_a_write_takes_longer_than_the_delay(node, kv):
     queue = await filled(kv, BAD, BAD, GOOD, retry_delay_s=0.1)
     node.always["revoke"] = lambda *request: asyncio.get_running_loop().call_later(0.3, serve, *request)
@@ -115,25 +100,13 @@ async def test_an_item_that_can_recover_gets_its_retries_among_bad_ones_and_befo
         assert ahead + 1 in await work(queue, 60)
 
 
-@pytest.mark.parametrize(("retry_delay_s", "ttl_s"), [(2.5, 60), (600, 2.5)])
-async def test_a_due_retry_waits_for_the_lesser_of_the_delay_and_the_ttl(node, kv, retry_delay_s, ttl_s):
-    queue = await on_detour(node, kv, *[GOOD] * 9, retry_delay_s=retry_delay_s, ttl_s=ttl_s)
-    assert await work(queue, 5) == [2, 3, 4, 1, 5]
-
-
-async def test_the_item_of_a_dead_worker_does_not_wait_for_a_backlog_in_which_retries_fail(node, kv, frozen):
-    queue = await filled(kv, GOOD, *[BAD, GOOD] * 10, retry_delay_s=600, ttl_s=2.5)
-    await kv.put_many({queue._keys.attempts(number): "1" for number in range(2, 22, 2)})
+async def test_the_item_of_a_dead_worker_waits_for_one_round_of_retries_and_not_for_the_backlog(node, kv, frozen):
+    queue = await filled(kv, GOOD, *[BAD, GOOD] * 3, *[GOOD] * 20, retry_delay_s=600, ttl_s=2.5)
+    await kv.put_many({queue._keys.attempts(number): "1" for number in range(2, 8, 2)})
     await Queue(frozen[0], "name").claim().__aenter__()
     await fail(queue)
     node.store.pass_time(10.01)
-    assert await work(queue, 6) == [3, 5, 7, 1]
-
-
-async def test_a_worker_that_sleeps_out_the_delay_keeps_the_order(node, kv):
-    queue = await filled(kv, "4", "3", GOOD, retry_delay_s=3)
-    async with passing_time(node):
-        assert await work(queue, 10, pause_s=3.3) == [1, 2, 3]
+    assert await work(queue, 6) == [3, 5, 7, 1]  # Items 4 and 6 have failed in between.
 
 
 async def test_a_first_failure_changes_no_order(node, kv):
@@ -143,46 +116,16 @@ async def test_a_first_failure_changes_no_order(node, kv):
     assert await work(queue, 2) == [1, 2]
 
 
-async def test_a_retry_that_is_stopped_changes_no_order(kv):
-    queue = await filled(kv, GOOD, GOOD, retry_delay_s=3)
-    assert [(await fail(queue, SystemExit)).number for _ in range(3)] == [1, 1, 1]
-
-
 async def test_a_retry_that_is_parked_changes_no_order(node, kv):
-    queue = await on_detour(node, kv, GOOD, max_attempts=2)
+    queue = await with_a_free_retry(node, kv, GOOD, max_attempts=2)
     assert await queue.requeue(1)
     assert (await fail(queue)).number == 1
 
 
-async def test_get_returns_the_oldest_item_during_a_detour(node, kv):
-    assert await (await on_detour(node, kv, GOOD)).get(0) == b"2"
-
-
-async def test_a_consumer_without_a_delay_neither_follows_nor_ends_the_detour_of_another(node, kv):
-    queue = await on_detour(node, kv, GOOD)
-    assert (await fail(Queue(kv, "name"))).number == 1
-    assert await work(queue, 1) == [2]
-
-
-async def test_a_detour_concerns_only_its_own_queue(node, kv):
-    await on_detour(node, kv, GOOD)
-    assert await work(await filled(kv.scoped("other/"), GOOD, GOOD, retry_delay_s=3), 2) == [1, 2]
-
-
-async def test_a_detour_does_not_pass_the_new_items_of_a_queue_that_was_deleted(node, kv):
-    await on_detour(node, kv)
-    await kv.delete_range("name/")
-    assert await work(await filled(kv, GOOD, GOOD, GOOD, retry_delay_s=3), 3) == [1, 2, 3]
+async def test_get_returns_the_oldest_item_although_it_has_failed(node, kv):
+    assert await (await with_a_free_retry(node, kv, GOOD)).get(0) == b"2"
 
 
 async def test_nobody_times_out_beside_a_free_item(node, kv):
-    async with (await on_detour(node, kv)).claim(0) as item:
+    async with (await with_a_free_retry(node, kv)).claim(0) as item:
         assert item.number == 1
-
-
-async def test_a_detour_goes_on_after_a_refusal(node, kv):
-    queue = await on_detour(node, kv, GOOD)
-    node.plan["acquire"].append(refuse(protocol.DENIED))
-    with pytest.raises(PermissionDenied):
-        await work(queue, 1)
-    assert await work(queue, 2) == [2, 1]

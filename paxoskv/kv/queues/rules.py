@@ -1,0 +1,25 @@
+"""Carries out any operation on a queue."""
+
+from typing import Any
+
+from paxoskv.kv.command_schema import Enqueue, Exchange, QueueOperation, Schedule, Unschedule
+from paxoskv.kv.queues.exchange import exchange
+from paxoskv.kv.queues.keys import QueueKeys
+from paxoskv.kv.queues.schedules import ScheduledKey
+
+
+def carry_out(keys: QueueKeys, operation: QueueOperation) -> Any:
+    """Return the result, as `paxoskv.kv.command_schema` describes it. Raises: whatever the keys refuse."""
+    match operation:
+        case Exchange():
+            return exchange(keys, operation)
+        case Enqueue():
+            first = keys.draw(len(operation.values) + operation.spare)
+            for number, value in enumerate(operation.values, first):
+                keys.put(keys.item(number), value)
+            return first
+        case Schedule():
+            return ScheduledKey(keys, operation.item_key).put(operation)
+        case _:
+            assert isinstance(operation, Unschedule), f"the rules lack the operation {operation.name}"
+            return int(ScheduledKey(keys, operation.item_key).remove())

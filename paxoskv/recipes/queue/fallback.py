@@ -1,0 +1,211 @@
+"""Stands in for the operations on queues until an upgrade from 0.17.0 is finished. The next release deletes this file.
+
+It runs the rules of the state machine on a copy of the keys that they ask for, and writes their decision in an ordinary
+transaction, which compares all those keys. After a collision it begins again.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from itertools import count
+from random import Random
+from typing import Any
+
+from msgspec.structs import replace
+
+from paxoskv.client import internals_for_recipes, ops
+from paxoskv.client.results import Entry, TxnResult
+from paxoskv.client.store import Store
+from paxoskv.client.transport.request import backoff_s
+from paxoskv.errors import Compacted, TooLarge, Unavailable
+from paxoskv.kv.command_schema import Exchange, QueueOperation
+from paxoskv.kv.key_records import DEADLINE, Record
+from paxoskv.kv.operations import NUMBER_MAX
+from paxoskv.kv.queues import rules
+from paxoskv.kv.queues.keys import QueueKeys
+from paxoskv.kv.recipe_keys.queue_keys import NUMBER_DIGITS
+from paxoskv.kv.replies import CLAIM_LOST
+from paxoskv.net import protocol
+from paxoskv.recipes.base import clock_periods
+from paxoskv.recipes.base.leased_key import Txn
+from paxoskv.recipes.base.retry import is_over, until
+
+_PICKS_MAX = 16
+"""The keys of this many plain items fit into the 128 comparisons of a transaction."""
+_PICK_KEYS = 12
+"""No pick looks at more keys. Looks that only tidy up count too, or they could make a transaction too large."""
+_RANDOM = Random()
+
+
+async def is_needed(kv: Store) -> bool:
+    """Whether the log lacks the operations. A node announces them before it answers a read that follows them."""
+    if not _has_operations(kv):
+        await kv.sync()
+    return not _has_operations(kv)
+
+
+def _has_operations(kv: Store) -> bool:
+    return internals_for_recipes.has_feature(kv, protocol.QUEUE_OPERATIONS)
+
+
+async def carry_out(
+    kv: Store,
+    what: str,
+    operation: QueueOperation,
+    then: list[ops.Operation[Any]],
+    send: Callable[[Callable[[int], Txn]], Awaitable[TxnResult]],
+) -> tuple[Any, TxnResult | None]:
+    """Do what `Operations.transact` does. Raises: Unavailable if it collides until its timeout."""
+    if isinstance(operation, Exchange):
+        operation = replace(operation, count=0 if operation.ends else min(operation.count, _PICKS_MAX))
+    until_s = until(internals_for_recipes.timeout_s(kv))
+    for collisions in count(1):
+        # Every second attempt leaves out the due keys, because one that is put all the time would stop all items.
+        copy, sees_due = _Copy(kv, operation.key), bool(collisions % 2)
+        result = await copy.decide(operation, sees_due)
+        if not copy.writes and not sees_due:
+            continue
+        if not copy.writes or (then and CLAIM_LOST in result[0]):
+            return result, None
+        try:
+            done = await send(lambda lease: copy.transaction(lease, then))  # noqa: B023 - it is called at once
+        except TooLarge:
+            if not then:
+                raise
+            copy.leave_room()
+            done = await send(lambda lease: copy.transaction(lease, then))  # noqa: B023 - it is called at once
+        if done.succeeded:
+            # The copy has only the first keys, so more may be ready.
+            return (*result[:-1], 1) if isinstance(operation, Exchange) else result, done
+        if is_over(until_s):
+            break
+        await asyncio.sleep(backoff_s(collisions, _RANDOM))
+    raise Unavailable(f"not applied: others kept changing {what}. They take turns after `paxoskv upgrade finish`")
+
+
+async def until_ready(kv: Store, base: bytes, now_ms: int, wait_s: float) -> bool:
+    """Return whether a queue has anything ready. If not, first wait until it may have, for up to `wait_s`."""
+    copy, revision = _Copy(kv, base), (await kv.sync()).revision
+    await copy.list_ready()
+    first = copy.first_waiting()
+    due_ms = None if first is None else copy.split_waiting(first)[0]
+    if copy.free or (due_ms is not None and due_ms <= now_ms):
+        return True
+    if due_ms is not None and now_ms:
+        wait_s = min(wait_s, max(due_ms / 1000 - clock_periods.now_s(), 0) + 0.001)
+    if wait_s:
+        with suppress(TimeoutError, Compacted):
+            async with asyncio.timeout(wait_s), kv.watch(base, revision=revision + 1) as events:
+                await events.next()
+    return False
+
+
+class _Copy(QueueKeys):
+    """Answers the rules with a guess where it has not read a key yet. They then run again, until nothing was guessed.
+
+    writes: each key with its value or None to delete it, whether it has the lease, and its TTL in ms or 0.
+    """
+
+    def __init__(self, kv: Store, base: bytes) -> None:
+        super().__init__(base)
+        self._kv = kv
+        self._read: dict[bytes, Entry | None] = {}
+        self._asked: set[bytes] = set()
+        self._asked_max = 0
+        self._numbers, self._drawn = range(0), 0
+        self.free: dict[bytes, bool] = {}  # whether each was tried before
+        self._waiting: list[bytes] = []
+        self._written: dict[bytes, Record | None] = {}
+        self.writes: list[tuple[bytes, bytes | None, int, int]] = []
+        self._may_move = False
+
+    async def list_ready(self) -> None:
+        """Read the names of the free items and of the first waiting keys."""
+        claims, counters = await asyncio.gather(self._names(self.claims), self._names(self.counters))
+        claimed, tried = ({self.items + key[-NUMBER_DIGITS:] for key in names} for names in (claims, counters))
+        most = 2 * _PICKS_MAX
+        items, self._waiting = await asyncio.gather(
+            self._names(self.items, len(claimed | tried) + most), self._names(self.all_waiting, most)
+        )
+        self.free = {key: key in tried for key in items if key not in claimed and self.number_of(key) is not None}
+
+    async def decide(self, operation: QueueOperation, sees_due: bool) -> Any:
+        """Run the rules, and return their result. `writes` then has their changes."""
+        if isinstance(operation, Exchange):
+            self._may_move = bool(operation.count or operation.periods)
+            if operation.count:
+                await self.list_ready()
+                self._waiting *= sees_due
+                self._asked_max = operation.count * _PICK_KEYS
+        while True:
+            self._written, self.writes, self._asked, self._drawn = {}, [], set(), 0
+            result = rules.carry_out(self, operation)
+            if unread := list(self._asked - self._read.keys()):
+                found = await asyncio.gather(*map(self._kv.get, unread))
+                self._read |= {key: one.entry for key, one in zip(unread, found, strict=True)}
+            elif self._drawn > len(self._numbers):
+                last = (await self._kv.incr(self.last, self._drawn)).value
+                self._numbers = range(last - self._drawn + 1, last + 1)
+            else:
+                return result
+
+    def transaction(self, lease: int, then: list[ops.Operation[Any]]) -> Txn:
+        """Return the transaction of the decision."""
+        # This always holds. By such a comparison a node lets a due key use the reserve of a full store.
+        compares = [ops.created(self.all_waiting, "<", NUMBER_MAX)] * self._may_move
+        compares += [
+            ops.modified(key, "=", entry.modified if entry else 0)
+            for key, entry in self._read.items()
+            if key in self._asked
+        ]
+        writes: list[ops.Operation[Any]] = [
+            ops.delete(key)
+            if value is None
+            else ops.put(key, value, lease=lease if is_leased else None, ttl_s=ttl_ms / 1000 or None)
+            for key, value, is_leased, ttl_ms in self.writes
+        ]
+        return ops.txn(compares, [*writes, *then])
+
+    def leave_room(self) -> None:
+        """Finish an item with two operations, so that its work has 126. The sweep deletes the rest."""
+        self.writes = [write for write in self.writes if self.number_of(write[0]) is not None]
+
+    def get(self, key: bytes) -> Record | None:
+        if key in self._written:
+            return self._written[key]
+        self._asked.add(key)
+        if key not in self._read:
+            return (b"", 0, 0, 0, 0) if key in self.free or key in self._waiting else None
+        entry = self._read[key]
+        return None if entry is None else (entry.value, entry.created, entry.modified, entry.version, entry.lease)
+
+    def put(self, key: bytes, value: bytes, lease: int = 0) -> None:
+        self._written[key] = value, 0, 0, 0, lease
+        self.writes.append((key, value, lease, 0))
+
+    def put_expiring(self, key: bytes, ttl_ms: int) -> None:
+        self._written[key] = b"", 0, 0, 0, DEADLINE
+        self.writes.append((key, b"", 0, ttl_ms))
+
+    def delete(self, key: bytes) -> None:
+        if self.get(key) is not None:
+            self.writes.append((key, None, 0, 0))
+        self._written[key] = None
+
+    def draw(self, count: int) -> int:
+        self._drawn += count
+        return self._numbers.start + self._drawn - count if self._drawn <= len(self._numbers) else NUMBER_MAX
+
+    def first_free(self, was_tried: bool, start: bytes) -> bytes | None:
+        lane = (key for key, is_tried in self.free.items() if is_tried == was_tried and key >= start)
+        if len(self._asked) > self._asked_max:
+            return None
+        return next((key for key in lane if self.get(key) and not self.get(self.claims + key[-NUMBER_DIGITS:])), None)
+
+    def first_waiting(self) -> bytes | None:
+        if len(self._asked) > self._asked_max:
+            return None
+        return next((key for key in self._waiting if self._written.get(key, True)), None)
+
+    async def _names(self, folder: bytes, limit: int | None = None) -> list[bytes]:
+        return [entry.key async for entry in self._kv.scan(folder, limit=limit, keys_only=True)]
