@@ -18,13 +18,14 @@ from scripts.measure import (
     bad_links,
     distance,
     growth,
+    large_queues,
     loads,
     locks,
     overload,
     page,
+    queues,
     recovery,
     size,
-    timed_items,
     whole_run,
     width,
 )
@@ -56,6 +57,7 @@ seconds_option = click.option(
 keys_option = click.option(
     "--keys", type=click.IntRange(1, 1_000_000), default=size.KEYS, show_default=True, help="Of the large state."
 )
+trial_option = click.option("--trial", "is_trial", is_flag=True, help="Use tiny sizes, whose figures mean nothing.")
 output_option = click.option(
     "-o",
     "--output",
@@ -67,7 +69,7 @@ output_option = click.option(
 
 @click.group()
 def main() -> None:
-    """Measure with throwaway clusters. `page` runs the others, except `backup`, `bare` and `growth`."""
+    """Measure with throwaway clusters. `page` runs all others but `backup`, `bare`, `growth` and `large-queues`."""
     require_proc()
     # pip compiles what it installs. In a checkout with PYTHONDONTWRITEBYTECODE, each node would compile at every start.
     if not compileall.compile_dir(Path(paxoskv.__file__).parent, quiet=2):
@@ -235,15 +237,28 @@ def growth_command(
 
 
 @main.command("queue")
-@click.option("--waiting", type=click.IntRange(1), default=timed_items.WAITING, show_default=True, help="Due tomorrow.")
-@click.option("--burst", type=click.IntRange(1), default=timed_items.BURST, show_default=True, help="Due at once.")
-@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether arq takes turns.")
+@click.option("--row", "texts", multiple=True, metavar="TEXT", help="Repeatable. Only the rows that contain TEXT.")
+@click.option("--rival/--no-rival", "has_rival", default=True, help="Whether PgQueuer takes turns.")
+@beside_option
+@trial_option
 @rounds_option
 @dir_option
 @output_option
-def queue_command(rounds: int | None, output: str, **options: Any) -> None:
-    """Measure three workers of a queue with times, beside arq on one Redis, in about ten minutes."""
-    _show(timed_items.measure(rounds=rounds or timed_items.ROUNDS, **options), output)
+def queue_command(is_trial: bool, rounds: int | None, output: str, **options: Any) -> None:
+    """Measure a queue with both clients, beside PgQueuer on PostgreSQL with two standbys, in about five minutes."""
+    sizes = queues.TRIAL if is_trial else queues.FULL
+    _show(queues.measure(rounds=rounds or queues.ROUNDS, sizes=sizes, **options), output)
+
+
+@main.command("large-queues")
+@beside_option
+@trial_option
+@click.option("--rounds", type=click.IntRange(1, 100), default=large_queues.ROUNDS, show_default=True)
+@dir_option
+@output_option
+def large_queues_command(is_trial: bool, output: str, **options: Any) -> None:
+    """Measure 1,000,000 waiting items, 1,000 queues and 100,000 failing items. A round takes a few minutes."""
+    _show(large_queues.measure(sizes=large_queues.TRIAL if is_trial else large_queues.FULL, **options), output)
 
 
 @main.command("width")

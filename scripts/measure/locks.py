@@ -98,7 +98,7 @@ def _start(stack: ExitStack, side: str, parent: Path, etcd: str) -> str:
         return stack.enter_context(etcd_cluster(parent, etcd, len(NODES), flags=ETCD_FLAGS)).leader
     directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix=f".{side}-", dir=parent)))
     if side == "redis":
-        return start_redis(stack, directory)
+        return _redis(stack, directory)
     return (_zookeeper if side == "zookeeper" else nats_cluster.start)(stack, directory, _ports(stack))
 
 
@@ -108,10 +108,10 @@ def _ports(stack: ExitStack) -> Ports:
     return ports
 
 
-def start_redis(stack: ExitStack, directory: Path, *settings: str) -> str:
+def _redis(stack: ExitStack, directory: Path) -> str:
     """Run one Redis until the stack closes, and return its address."""
     port = _ports(stack).take()
-    flags = "--bind", LOOPBACK, "--port", str(port), "--dir", str(directory), "--logfile", "redis.log", *settings
+    flags = "--bind", LOOPBACK, "--port", str(port), "--dir", str(directory), "--logfile", "redis.log"
     stack.enter_context(_process(program("redis-server", "redis-server"), *flags))
     wait_for("Redis", lambda: b"PONG" in _ask(port, b"PING\r\n"))
     return f"{LOOPBACK}:{port}"

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import click
 import msgspec
 
-from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, recovery, size, timed_items, width
+from scripts.measure import bad_links, busy, distance, loads, locks, overload, page, queues, recovery, size, width
 from scripts.measure.results import OWN_FACTS, Results, Table
 from scripts.measure.rigs import Work, go_program
 
@@ -40,8 +40,7 @@ def steps(options: loads.Options, keys: int) -> Iterator[Step]:
         for work in map(Work.parse, comparison.rows.split()):
             yield Step(name, str(work), partial(loads.measure, comparison, replace(options, rows=[work])))
     yield Step("locks", None, partial(locks.measure, parent, rounds or locks.ROUNDS, options.seconds, etcd))
-    items = timed_items.WAITING, timed_items.BURST
-    yield Step("queue", None, partial(timed_items.measure, parent, rounds or timed_items.ROUNDS, *items, True))
+    yield Step("queue", None, partial(queues.measure, parent, rounds or queues.ROUNDS, options.beside))
     yield Step("width", None, partial(width.measure, parent, rounds or width.ROUNDS, width.KEYS, etcd, options.beside))
     yield Step("overload", None, partial(overload.measure, parent, rounds or overload.ROUNDS, etcd))
     yield Step("recovery", None, partial(recovery.measure, parent, rounds or recovery.ROUNDS))
@@ -99,11 +98,12 @@ def _stored_tables(names: Collection[str], machine: dict[str, str]) -> dict[str,
 
 def _require_programs(etcd: str, names: Collection[str]) -> None:
     """Fail now if a late step would lack a program. Raises: ClickException."""
-    loads.etcd_label(etcd)
+    if set(names) - {"queue", "recovery"}:  # These two tables have no figures of etcd.
+        loads.etcd_label(etcd)
     if "locks" in names:
         locks.require_programs(locks.RIVALS)
     if "queue" in names:
-        timed_items.require_programs()
+        queues.require_programs()
     if any(name in names for name in ("size", "compare", "width")):  # They use etcdctl.
         size.require_programs()
     if "distance" in names:

@@ -28,9 +28,9 @@ from scripts.measure import (
     locks,
     overload,
     page,
+    queues,
     recovery,
     size,
-    timed_items,
     whole_run,
     width,
 )
@@ -107,7 +107,7 @@ def test_the_page_its_chart_and_the_readme_show_the_stored_results(stored):
 
 
 def test_every_command_and_every_row_is_on_the_page(stored):
-    assert set(stored.tables) == set(main.commands) - {"page", "backup", "bare", "growth"}
+    assert set(stored.tables) == set(main.commands) - {"page", "backup", "bare", "growth", "large-queues"}
     for name in page.COMPARED:
         assert list(stored.tables[name].rows) == [str(Work.parse(row)) for row in COMPARISONS[name].rows.split()]
 
@@ -326,8 +326,8 @@ def run(stored, machine, tmp_path, monkeypatch):
 
     names = {comparison: name for name, comparison in COMPARISONS.items()}
     monkeypatch.setattr(loads, "measure", lambda comparison, options: take(names[comparison], str(*options.rows)))
-    for module in (locks, timed_items, width, overload, recovery, size, distance, bad_links):
-        name = module.__name__.rpartition(".")[2].replace("timed_items", "queue").replace("_", "-")
+    for module in (locks, queues, width, overload, recovery, size, distance, bad_links):
+        name = module.__name__.rpartition(".")[2].replace("queues", "queue").replace("_", "-")
         monkeypatch.setattr(module, "measure", lambda *_, name=name: take(name))
     monkeypatch.setattr(whole_run, "_require_programs", lambda etcd, names: None)
     monkeypatch.setattr(page, "machine", lambda seconds: stored.machine | {"commit": made.commit, "version": "9.9"})

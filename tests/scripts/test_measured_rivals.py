@@ -8,7 +8,7 @@ import pytest
 
 from paxoskv.paxos.timing import Timing
 from scripts.etcd.tools import Missing
-from scripts.measure import bad_links, distance, lock_load, locks, nats_cluster, rigs, size, timed_items
+from scripts.measure import bad_links, distance, lock_load, locks, nats_cluster, rigs, size
 from scripts.measure.rigs import Work
 
 pytestmark = pytest.mark.linux
@@ -103,9 +103,3 @@ async def test_a_release_in_nats_is_repeated_if_it_meets_another_write():
     bucket.delete.side_effect = [refusal, True]
     await lock_load.take_nats_lock(bucket, FileExistsError)
     assert bucket.delete.await_count == 2
-
-
-def test_the_redis_of_arq_syncs_every_write(first_command, tmp_path, monkeypatch):
-    monkeypatch.setattr(locks, "program", lambda name, _: name)
-    command = first_command(lambda stack: timed_items._Side(stack, "arq", tmp_path, 1))
-    assert "--appendonly yes --appendfsync always" in " ".join(command)
