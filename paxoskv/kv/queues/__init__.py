@@ -4,5 +4,5 @@ Where to start reading: `keys` (all that the rules may ask of a store), then `ex
 `schedules` has the rules for items with a key or a time, and `records` their stored form. `rules` is the way in.
 
 Nothing here does I/O or reads a clock. Any user may have written anything into a queue's keys, so a value that no queue
-has written counts as absent.
+has written counts as absent. Only a damaged last number refuses an operation, because a new number might repeat.
 """

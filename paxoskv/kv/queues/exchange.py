@@ -165,6 +165,9 @@ class _Picker:
             keys.delete(waiting)
         elif key.is_blocked:  # The wait doubles, because the retries of an item may go on for days.
             key.look_at(record, now_ms + min(max(hold_ms, now_ms - to_ms(record.due_s)), POSTPONED_MS_MAX))
+        elif not time_ms and (place_ms := min(to_ms(record.due_s), now_ms)):
+            # The key was put during its last run. With the time 0, it would pass all other keys after every such run.
+            key.look_at(record, place_ms)
         elif record.cron:
             key.look_at(record, now_ms + min(hold_ms, POSTPONED_MS_MAX))
             self.crons.append((name, times := encode(replace(record, value=b""))))

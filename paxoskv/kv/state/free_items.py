@@ -5,7 +5,16 @@ from typing import Final
 
 from sortedcontainers import SortedList
 
-from paxoskv.kv.recipe_keys.queue_keys import CLAIMS, COUNTERS, DIRECTORY, ITEMS, NUMBER_DIGITS, WAITING, is_number
+from paxoskv.kv.recipe_keys.queue_keys import (
+    CLAIMS,
+    COUNTERS,
+    DIRECTORY,
+    ITEMS,
+    NUMBER_DIGITS,
+    WAITING,
+    is_among_items,
+    is_number,
+)
 
 _FOLDERS: Final = tuple(DIRECTORY + folder for folder in (ITEMS, CLAIMS, COUNTERS))
 
@@ -34,7 +43,8 @@ class FreeItems:
         folder, number = key[:-NUMBER_DIGITS], key[-NUMBER_DIGITS:]
         if folder.endswith(_FOLDERS) and is_number(number):
             base = folder[: folder.rindex(DIRECTORY) + len(DIRECTORY)]
-            self._place(base, number, key, exists)
+            if not is_among_items(base):  # Its items would be listed between those of the outer queue.
+                self._place(base, number, key, exists)
         if self.on_change is not None and (at := key.find(DIRECTORY + WAITING)) > 0:
             self.on_change(key[: at + len(DIRECTORY)])
 

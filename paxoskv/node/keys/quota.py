@@ -19,6 +19,7 @@ from paxoskv.kv.estimates.memory_growth import (
     is_essential,
     is_long_grant,
     is_move,
+    is_removal,
     is_small_change,
 )
 from paxoskv.kv.limits import QUOTA_BYTES_MAX
@@ -218,8 +219,10 @@ class Quota:
 def _allowance_bytes(command: Command, size_bytes: int, reserve_bytes: int, usage: Usage) -> int:
     """Return how much a command may take from what is left of the reserve.
 
-    Small changes, long leases and the moves of queues leave half of it to locks and claims.
+    Small changes, long leases and the moves of queues leave half of it to locks and claims. A removal always passes.
     """
+    if is_removal(command):
+        return size_bytes
     shared_bytes = reserve_bytes - usage.reserve_bytes // 2
     if is_essential(command):
         return shared_bytes if is_long_grant(command) else reserve_bytes

@@ -8,10 +8,13 @@ import msgpack
 import pytest
 
 from paxoskv.kv import commands, operations as ops, replies
+from paxoskv.kv.command_schema import Acquire
 from paxoskv.kv.estimates import queue_growth
-from paxoskv.kv.estimates.memory_growth import GrowthEstimator, is_essential, is_move
+from paxoskv.kv.estimates.memory_growth import GrowthEstimator, is_essential, is_move, is_removal
+from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queues.keys import RESTORED_REVISION_MIN
+from paxoskv.kv.queues.records import Origin, decode
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit, decode_command
@@ -73,6 +76,46 @@ def test_the_machine_and_the_model_agree_and_no_command_outgrows_its_estimate(se
     assert handed_out > 20
 
 
+@pytest.mark.parametrize("seed", seeds(6))
+def test_no_item_is_lost_or_held_twice_and_no_key_has_two_items(seed):
+    """The model shares the rules, so this test keeps its own books, from the replies alone."""
+    driver, random = Driver(), Random(seed)
+    driver.grant(600_000)
+    drawn, unfinished, held = set(), set(), set()
+    for _ in range(400):
+        kind, *fields = operation = logs.queue_write(random, driver.machine)
+        if kind not in (ops.ENQUEUE, ops.SCHEDULE, ops.UNSCHEDULE, ops.EXCHANGE):
+            continue
+        driver.advance(random.choice([0, 10]))
+        code, revision, _, *result = driver.do(operation)
+        if code == replies.APPLIED and kind == ops.ENQUEUE:
+            numbers = set(range(result[0], result[0] + len(fields[1])))
+            assert not numbers & drawn
+            drawn |= numbers
+            unfinished |= numbers
+        elif code == replies.APPLIED and kind == ops.EXCHANGE:
+            _, ends, _, _, lease, *_ = fields
+            for (number, claimed, how, *_), outcome in zip(ends, result[0], strict=True):
+                if (number, claimed) in held:
+                    assert outcome == replies.CLAIM_ENDED
+                    held.remove((number, claimed))
+                if outcome == replies.CLAIM_ENDED and how != ops.RETURN:
+                    unfinished.discard(number)
+            for number in (number for number, _, _, origin, _ in result[1] if origin is None):
+                assert number in unfinished - {number for number, _ in held}
+                if lease:
+                    held.add((number, revision))
+                else:
+                    unfinished.remove(number)
+        stored = {key: record[0] for key, record in driver.items()}
+        numbers = [KEYS.number_of(key) for key in stored if key.startswith(KEYS.items)]
+        origins = {number: decode(stored.get(KEYS.origin(number)), Origin) for number in numbers}
+        assert {number for number, origin in origins.items() if origin is None} == unfinished
+        names = [origin.key for origin in origins.values() if origin is not None]
+        assert len(names) == len(set(names))
+    assert len(drawn - unfinished) > 20
+
+
 @pytest.mark.parametrize("lease_field", ["claimed", "retrying"])
 def test_picking_makes_as_many_calls_behind_100_000_claims(lease_field):
     def work_behind(claims):
@@ -103,6 +146,27 @@ def test_retries_new_items_and_due_keys_take_turns():
     turns = [value for _ in range(8) for value in picked(driver, 1)]
     assert turns == [b"retry 1", b"new 1", b"due 1", b"retry 2", b"new 2", b"due 2", b"new 3"]
     assert [key for key, _ in driver.items()] == [KEYS.last]
+
+
+@pytest.mark.parametrize("put_s", [3.0, 900.0], ids=["the same clock", "the producer's clock is ahead"])
+def test_keys_that_are_put_during_each_of_their_runs_hold_back_no_other_key(put_s):
+    driver, ends, started = Driver(), [], []
+    lease = driver.grant(600_000)
+
+    def put_now(name, now_s):
+        driver.do((ops.SCHEDULE, BASE, name, name, now_s, True, None, None))
+
+    put_now(b"a", put_s)
+    for turn in range(6):
+        _, claimed, _, _, [(number, _, name, _, _)], *_ = driver.do(exchange(1, lease, ends, now_ms=5000 + turn))
+        started.append(name)
+        ends = [(number, claimed, ops.DONE)]
+        if name != b"timed":
+            put_now(name, put_s + turn / 1000)
+        if not turn:
+            put_now(b"b", put_s)
+            driver.do(schedule(b"timed", b"timed"))
+    assert [started.count(name) for name in (b"timed", b"a", b"b")] in ([1, 3, 2], [1, 2, 3])
 
 
 def test_a_due_key_makes_its_item_only_when_it_is_picked():
@@ -185,6 +249,33 @@ def test_no_value_in_the_keys_of_a_queue_stops_the_machine_or_the_other_items(va
     assert driver.do(schedule(b"k", b"mended"))[0] == driver.do((ops.UNSCHEDULE, BASE, b"k"))[0] == replies.APPLIED
 
 
+@pytest.mark.parametrize("name", [b"", b"z/"])
+def test_a_key_that_looks_like_an_item_of_a_queue_among_the_items_holds_nothing_up(name):
+    driver = Driver()
+    driver.do(enqueue(b"a"))
+    driver.put(QueueLayout(KEYS.items + name + b".queue/").item(1), b"stray")
+    *_, items, _, has_more = driver.do(exchange(2))
+    assert ([value for _, _, value, _, _ in items], has_more) == ([b"a"], 0)
+
+
+def test_picking_never_passes_waiting_keys_that_have_expired():
+    def calls_behind(expired):
+        driver = Driver(replace(KvLimits(), expiry_keys_max=1))
+        driver.machine.features |= {ops.STRICT_EXPIRY}
+        driver.do(enqueue(*[b""] * 64))
+        for number in range(expired):
+            driver.machine.store.write(KEYS.waiting(9000, b"%d" % number), b"", DEADLINE + 1)
+        driver.do(schedule(b"later", due_s=99.0))
+        driver.advance(10)
+        for number in range(64):
+            driver.machine.store.write(KEYS.waiting(9001, b"%d" % number), b"", 0)
+        with cProfile.Profile() as profile:
+            driver.do(exchange(64, now_ms=10_000))
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert calls_behind(20_000) < 1.2 * calls_behind(2000)
+
+
 def test_a_reply_stays_small_and_says_that_more_is_ready():
     driver = Driver()
     driver.do(enqueue(*[bytes(16 << 10)] * 40))
@@ -204,6 +295,7 @@ def test_the_items_of_cron_keys_fit_into_one_small_reply_too():
     ("operation", "complaint"),
     [
         ((ops.ENQUEUE, b"plain/", (b"",), 0), "not the directory of a queue"),
+        ((ops.ENQUEUE, KEYS.items + BASE, (b"",), 0), "among the items of another"),
         (enqueue(), "needs a value"),
         (enqueue(bytes((3 << 19) + 1)), "the value has"),
         ((ops.ENQUEUE, b"q" * 4050 + BASE, (b"",), 0), "needs keys of"),
@@ -214,7 +306,7 @@ def test_the_items_of_cron_keys_fit_into_one_small_reply_too():
         (exchange(periods=[(b"k", "c", None, 2.0, 2.0, 2.0)]), "must be later"),
         (ops.txn([], [exchange(1), ops.txn([], [exchange(1)])]), "several operations on queues"),
     ],
-    ids=range(10),
+    ids=range(11),
 )
 def test_a_wrong_operation_does_not_enter_the_log(operation, complaint):
     with pytest.raises(commands.BadCommand, match=complaint):
@@ -228,6 +320,11 @@ def test_a_full_store_gives_its_reserve_to_claims_and_half_of_it_to_cron_keys_bu
     ]
     assert [is_essential(one) for one in kinds] == [True, False, False, False]
     assert [is_move(one) for one in kinds] == [True, True, False, False]
+
+
+def test_a_transaction_that_grants_a_lease_is_no_removal():
+    acquire = Acquire(compares=(), then=(), otherwise=(), lease=7, ttl_ms=1000, line=b"", origin=None)
+    assert (is_removal(decoded(ops.txn([], [exchange(1)]))), is_removal(acquire)) == (True, False)
 
 
 def test_a_put_that_changes_nothing_needs_no_room():

@@ -172,6 +172,22 @@ def test_a_full_store_takes_the_moves_of_a_queue_from_half_of_its_reserve_and_no
     assert is_applied(write(keys.item(99), keys.claim(1)))
 
 
+def test_items_can_be_removed_from_a_full_store_whose_reserve_is_used_up(leader):
+    base, names = b"tasks/.queue/", count()
+
+    def take(lease, ends=()):
+        return leader.run(leader.next(ops.txn([], [(ops.EXCHANGE, base, ends, (), 1, lease, 0, 1000, 0)])))
+
+    assert is_applied(leader.run(leader.next((ops.ENQUEUE, base, [b"value"], 0))))
+    leader.fill()
+    while is_applied(leader.run(leader.next(ops.put(b"%d/.lock/1" % next(names), b"")))):
+        pass
+    assert is_over_quota(take(lease=1))
+    assert is_over_quota(take(lease=0, ends=[(1, 1, ops.PARK, True, 0, b"note")]))
+    assert is_applied(take(lease=0))
+    assert leader.machine.store.get(QueueLayout(base).item(1)) is None
+
+
 def test_a_full_store_grants_long_leases_but_a_leak_of_them_leaves_room_for_locks_and_jobs(leader):
     leader.fill()
     answers = [leader.run(leader.next((commands.GRANT, 600_000))) for _ in range(30)]

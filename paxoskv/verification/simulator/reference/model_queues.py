@@ -53,4 +53,4 @@ class ModelQueue(QueueKeys):
         return None
 
     def first_waiting(self) -> bytes | None:
-        return min((key for key in self._keys if key.startswith(self.all_waiting)), default=None)
+        return min((key for key in (*self._keys, *self._overdue) if key.startswith(self.all_waiting)), default=None)
