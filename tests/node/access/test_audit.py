@@ -56,6 +56,26 @@ def test_a_range_is_named_with_both_of_its_bounds(caplog: pytest.LogCaptureFixtu
     assert json.loads(line)["on"] == [f"[{start.decode()}, {end.decode()})"]
 
 
+@pytest.mark.parametrize(
+    ("kind", "fields", "action"),
+    [
+        (ops.ENQUEUE, ([b"secret"], 0), "enqueue"),
+        (ops.SCHEDULE, (b"key", b"secret", 1.0, True, None, None), "schedule"),
+        (ops.UNSCHEDULE, (b"key",), "unschedule"),
+        (ops.EXCHANGE, ([(1, 1, ops.PARK, True, 0, b"secret")], (), 1, 0, 0, 1000, 0), "exchange"),
+    ],
+)
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_an_operation_on_a_queue_is_logged_with_its_keys_and_without_its_values(
+    kind: int, fields: tuple[object, ...], action: str, is_nested: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    operation = (kind, b"q/.queue/", *fields)
+    [line] = lines_for(commands.write(1, 1, 0, ops.txn([], [operation]) if is_nested else operation), caplog)
+    on = ["[q/.queue/items/, q/.queue/items0)", "q/.queue/last"] if kind == ops.ENQUEUE else ["[q/.queue/, q/.queue0)"]
+    assert (json.loads(line)["action"], json.loads(line)["on"]) == ("transaction" if is_nested else action, on)
+    assert "secret" not in line
+
+
 def _txn(*keys: str) -> bytes:
     return commands.write(1, 1, 0, ops.txn([], [ops.put(key.encode(), b"") for key in keys]))
 
