@@ -13,7 +13,7 @@ from paxoskv import BadRequest, GuardFailed, LeaseLost, Queue, Schedule, TooLarg
 from paxoskv.client.arguments import parse_endpoints
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from paxoskv.recipes.base import clock_periods
-from tests.client.fake import FakeNode
+from tests.client.fake import FakeNode, hold
 from tests.recipes.queue.queues import fail, only_operations, take
 from tests.support import eventually
 from tests.virtual_time import in_thread
@@ -97,6 +97,22 @@ async def test_a_due_item_joins_a_backlog_that_never_ends(queue):
             return
         await asyncio.sleep(0.01)
     pytest.fail("it was never moved")
+
+
+@only_operations
+async def test_an_item_that_a_cancelled_get_puts_back_still_belongs_to_its_key(node, kv, queue):
+    await queue.put("old", key="k")
+    node.plan["txn"].append(hold)
+    getting = asyncio.create_task(queue.get())
+    await eventually(lambda: node.held)
+    getting.cancel()
+    node.release()
+    await asyncio.wait([getting])
+    assert [(key, one.value) async for key, one in queue.scheduled()] == [("k", b"old")]
+    await queue.put("new", key="k")
+    assert await queue.size() == 1
+    assert await queue.remove("k")
+    assert await stored(kv) == []
 
 
 async def test_an_item_shows_its_key_and_time_in_every_attempt(queue):
