@@ -13,7 +13,7 @@ from paxoskv.client.store import Store
 from paxoskv.client_process.safe_logging import Log
 from paxoskv.errors import PaxoskvError
 from paxoskv.recipes.base import clock_periods
-from paxoskv.recipes.base.retry import cancel_all
+from paxoskv.recipes.base.retry import ANSWER_S, cancel_all
 
 log = Log(__name__)
 
@@ -66,7 +66,7 @@ async def seconds_ahead(kv: Store) -> float:
 
     async def ask_other(endpoint: str) -> None:
         with suppress(PaxoskvError):  # A node that does not answer has no say.
-            await learn(kv.status(endpoint))
+            await learn(kv.with_timeout(ANSWER_S).status(endpoint))  # A worker's view has no timeout.
 
     if ahead_s() <= AHEAD_S_MAX:
         return 0.0
