@@ -38,13 +38,14 @@ def work(item):
     item.then += [paxoskv.ops.incr(f"stored/{{run}}"), paxoskv.ops.put(f"began/{{run}}", str(began_s))]
 
 async def main():
-    async with paxoskv.connect(sys.argv[1]) as kv:
+    async with paxoskv.connect(sys.argv[1], wait=False) as kv:
         await paxoskv.Queue(kv, "tasks", ttl_s={TTL_S}).run_forever(work, limit=16)
 
 if sys.argv[2] == "asyncio":
     asyncio.run(main())
 else:
-    paxoskv.sync.Queue(paxoskv.sync.connect(sys.argv[1]), "tasks", ttl_s={TTL_S}).run_forever(work, limit=16)
+    kv = paxoskv.sync.connect(sys.argv[1], wait=False)
+    paxoskv.sync.Queue(kv, "tasks", ttl_s={TTL_S}).run_forever(work, limit=16)
 """
 
 
