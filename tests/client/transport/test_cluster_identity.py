@@ -100,7 +100,8 @@ async def test_a_node_that_has_taken_no_part_names_no_incarnation(tmp_path, port
     """It may be a member that was bootstrapped again by mistake, which would turn a client against the others."""
     config = config_in(tmp_path, ports, members=3)
     async with Running(config):
-        assert (await welcome_of(config))[-2:] == (protocol.CLIENT_FEATURES, ())
+        *_, features, incarnations = await welcome_of(config)
+        assert (protocol.INCARNATIONS in features, incarnations) == (True, ())
 
 
 @pytest.mark.real_time
