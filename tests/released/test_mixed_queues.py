@@ -1,11 +1,13 @@
 """During a deploy, programs of the previous release and of this one share a queue whose items have keys and times."""
 
 import asyncio
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from itertools import count
 
 import pytest
 
-from paxoskv import Queue, sync, testing
+from paxoskv import Queue, QuotaExceeded, ops, sync, testing
 from paxoskv.launcher.process import THIS
 from paxoskv.recipes.queue import fallback
 from scripts.upgrade import PREVIOUS_RELEASE
@@ -56,3 +58,22 @@ async def test_a_queue_works_through_an_upgrade_and_back_and_never_finishes_it(t
         await use(kv)
         await Queue(kv, "waits").put("v")
         assert await waiting == b"v"
+
+
+@pytest.mark.parametrize("is_old", [True, False], ids=["old node", "new node"])
+async def test_items_leave_a_store_that_is_too_full_to_make_the_item_of_a_due_key(is_old, tmp_path, ports):
+    build = earlier_release(PREVIOUS_RELEASE, tmp_path / "released") if is_old else THIS
+    async with OnlyNode(tmp_path, ports).running(build, "--bootstrap", "--quota-bytes", "2000000") as kv:
+        queue = Queue(kv, "q")
+        await queue.put_all(["plain"] * 3)
+        await queue.put("due", at=datetime.now(UTC))
+        # With this comparison, writes use up the part of the reserve that due keys share with small changes.
+        as_move, numbers = [ops.absent("other/.queue/waiting/0")], count()
+        for size_bytes in 50_000, 1000, 0:
+            with suppress(QuotaExceeded):
+                while True:
+                    await kv.txn(compare=as_move, then=[ops.put(f"other/.queue/{next(numbers)}", bytes(size_bytes))])
+        values = []
+        while values.count(b"plain") < 3:
+            async with queue.claim(60) as item:
+                values.append(item.value)

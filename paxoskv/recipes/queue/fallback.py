@@ -17,9 +17,10 @@ from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.results import Entry, TxnResult
 from paxoskv.client.store import Store
 from paxoskv.client.transport.request import backoff_s
-from paxoskv.errors import Compacted, TooLarge, Unavailable
+from paxoskv.errors import Compacted, QuotaExceeded, TooLarge, Unavailable
 from paxoskv.kv.command_schema import Exchange, QueueOperation
 from paxoskv.kv.key_records import DEADLINE, Record
+from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.operations import NUMBER_MAX
 from paxoskv.kv.queues import rules
 from paxoskv.kv.queues.keys import QueueKeys
@@ -30,11 +31,13 @@ from paxoskv.recipes.base import clock_periods
 from paxoskv.recipes.base.leased_key import Txn
 from paxoskv.recipes.base.retry import is_over, until
 
-_PICKS_MAX = 16
-"""The keys of this many plain items fit into the 128 comparisons of a transaction."""
 _PICK_KEYS = 12
 """No pick looks at more keys. Looks that only tidy up count too, or they could make a transaction too large."""
+_PICKS_MAX = KvLimits().txn_operations_max // _PICK_KEYS
+"""So many picks fit into a transaction by default. A cron key that did not fit would be late by `ttl_s`."""
 _RANDOM = Random()
+
+type _Send = Callable[[Callable[[int], Txn]], Awaitable[TxnResult]]
 
 
 async def is_needed(kv: Store) -> bool:
@@ -53,32 +56,42 @@ async def carry_out(
     what: str,
     operation: QueueOperation,
     then: list[ops.Operation[Any]],
-    send: Callable[[Callable[[int], Txn]], Awaitable[TxnResult]],
+    send: _Send,
 ) -> tuple[Any, TxnResult | None]:
-    """Do what `Operations.transact` does. Raises: Unavailable if it collides until its timeout."""
+    """Do what `Operations.transact` does. Raises: Unavailable if a put or a removal collides until its timeout."""
     if isinstance(operation, Exchange):
         operation = replace(operation, count=0 if operation.ends else min(operation.count, _PICKS_MAX))
     until_s = until(internals_for_recipes.timeout_s(kv))
+    refusal: QuotaExceeded | None = None
     for collisions in count(1):
         # Every second attempt leaves out the due keys, because one that is put all the time would stop all items.
         copy, sees_due = _Copy(kv, operation.key), bool(collisions % 2)
         result = await copy.decide(operation, sees_due)
+        if refusal is not None and not sees_due:
+            copy.leave_turn()
+        if not copy.writes and isinstance(operation, Exchange) and copy.had_ready(operation.now_ms):
+            return (*result[:-1], 1), None  # Others have taken the first ones since they were listed.
         if not copy.writes and not sees_due:
+            if refusal is not None:
+                raise refusal
             continue
         if not copy.writes or (then and CLAIM_LOST in result[0]):
             return result, None
         try:
-            done = await send(lambda lease: copy.transaction(lease, then))  # noqa: B023 - it is called at once
-        except TooLarge:
-            if not then:
+            done = await copy.write(send, then)
+        except QuotaExceeded as error:
+            if not (sees_due and isinstance(operation, Exchange) and operation.count):
                 raise
-            copy.leave_room()
-            done = await send(lambda lease: copy.transaction(lease, then))  # noqa: B023 - it is called at once
+            refusal = error  # The store may still have room for the claims of items that exist.
+            continue
         if done.succeeded:
             # The copy has only the first keys, so more may be ready.
             return (*result[:-1], 1) if isinstance(operation, Exchange) else result, done
         if is_over(until_s):
-            break
+            if not isinstance(operation, Exchange):
+                break
+            if not operation.ends:  # The consumer asks again. An end goes on, or finished work would run twice.
+                return ((), (), (), 1), None
         await asyncio.sleep(backoff_s(collisions, _RANDOM))
     raise Unavailable(f"not applied: others kept changing {what}. They take turns after `paxoskv upgrade finish`")
 
@@ -87,11 +100,9 @@ async def until_ready(kv: Store, base: bytes, now_ms: int, wait_s: float) -> boo
     """Return whether a queue has anything ready. If not, first wait until it may have, for up to `wait_s`."""
     copy, revision = _Copy(kv, base), (await kv.sync()).revision
     await copy.list_ready()
-    first = copy.first_waiting()
-    due_ms = None if first is None else copy.split_waiting(first)[0]
-    if copy.free or (due_ms is not None and due_ms <= now_ms):
+    if copy.had_ready(now_ms):
         return True
-    if due_ms is not None and now_ms:
+    if (due_ms := copy.first_due_ms()) is not None and now_ms:
         wait_s = min(wait_s, max(due_ms / 1000 - clock_periods.now_s(), 0) + 0.001)
     if wait_s:
         with suppress(TimeoutError, Compacted):
@@ -113,7 +124,7 @@ class _Copy(QueueKeys):
         self._asked: set[bytes] = set()
         self._asked_max = 0
         self._numbers, self._drawn = range(0), 0
-        self.free: dict[bytes, bool] = {}  # whether each was tried before
+        self._free: dict[bytes, bool] = {}  # whether each was tried before
         self._waiting: list[bytes] = []
         self._written: dict[bytes, Record | None] = {}
         self.writes: list[tuple[bytes, bytes | None, int, int]] = []
@@ -127,7 +138,15 @@ class _Copy(QueueKeys):
         items, self._waiting = await asyncio.gather(
             self._names(self.items, len(claimed | tried) + most), self._names(self.all_waiting, most)
         )
-        self.free = {key: key in tried for key in items if key not in claimed and self.number_of(key) is not None}
+        self._free = {key: key in tried for key in items if key not in claimed and self.number_of(key) is not None}
+
+    def first_due_ms(self) -> int | None:
+        """Return the time of the first waiting key that was listed."""
+        return self.split_waiting(self._waiting[0])[0] if self._waiting else None
+
+    def had_ready(self, now_ms: int) -> bool:
+        """Whether a free item or a due key was listed."""
+        return bool(self._free) or ((due_ms := self.first_due_ms()) is not None and due_ms <= now_ms)
 
     async def decide(self, operation: QueueOperation, sees_due: bool) -> Any:
         """Run the rules, and return their result. `writes` then has their changes."""
@@ -149,8 +168,22 @@ class _Copy(QueueKeys):
             else:
                 return result
 
-    def transaction(self, lease: int, then: list[ops.Operation[Any]]) -> Txn:
-        """Return the transaction of the decision."""
+    def leave_turn(self) -> None:
+        """Do not record whose turn it was. Only a write of nothing but claims may use all of a full store's reserve."""
+        self.writes = [write for write in self.writes if write[0] != self.turn]
+
+    async def write(self, send: _Send, then: list[ops.Operation[Any]]) -> TxnResult:
+        """Send the decision, which fails if a key has changed since it was read."""
+        try:
+            return await send(lambda lease: self._transaction(lease, then))
+        except TooLarge:
+            if not then:
+                raise
+        # Two operations finish the item, so that its work has 126. A sweep deletes the rest after the upgrade.
+        self.writes = [write for write in self.writes if self.number_of(write[0]) is not None]
+        return await send(lambda lease: self._transaction(lease, then))
+
+    def _transaction(self, lease: int, then: list[ops.Operation[Any]]) -> Txn:
         # This always holds. By such a comparison a node lets a due key use the reserve of a full store.
         compares = [ops.created(self.all_waiting, "<", NUMBER_MAX)] * self._may_move
         compares += [
@@ -166,16 +199,12 @@ class _Copy(QueueKeys):
         ]
         return ops.txn(compares, [*writes, *then])
 
-    def leave_room(self) -> None:
-        """Finish an item with two operations, so that its work has 126. The sweep deletes the rest."""
-        self.writes = [write for write in self.writes if self.number_of(write[0]) is not None]
-
     def get(self, key: bytes) -> Record | None:
         if key in self._written:
             return self._written[key]
         self._asked.add(key)
         if key not in self._read:
-            return (b"", 0, 0, 0, 0) if key in self.free or key in self._waiting else None
+            return (b"", 0, 0, 0, 0) if key in self._free or key in self._waiting else None
         entry = self._read[key]
         return None if entry is None else (entry.value, entry.created, entry.modified, entry.version, entry.lease)
 
@@ -197,7 +226,7 @@ class _Copy(QueueKeys):
         return self._numbers.start + self._drawn - count if self._drawn <= len(self._numbers) else NUMBER_MAX
 
     def first_free(self, was_tried: bool, start: bytes) -> bytes | None:
-        lane = (key for key, is_tried in self.free.items() if is_tried == was_tried and key >= start)
+        lane = (key for key, is_tried in self._free.items() if is_tried == was_tried and key >= start)
         if len(self._asked) > self._asked_max:
             return None
         return next((key for key in lane if self.get(key) and not self.get(self.claims + key[-NUMBER_DIGITS:])), None)
