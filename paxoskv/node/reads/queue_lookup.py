@@ -14,7 +14,7 @@ from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.key_records import CREATED, LEASE, MODIFIED, header, is_deadline
 from paxoskv.kv.recipe_keys import queue_reports
-from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, MARK, QueueLayout
+from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, MARK, QueueLayout, end_of
 from paxoskv.kv.recipe_keys.queue_reports import QueueReport, Trouble
 from paxoskv.kv.state.store import Store
 from paxoskv.kv.state_machine import Machine
@@ -45,6 +45,13 @@ def page(view: View, prefix: bytes, start: bytes, text: bytes = b"") -> Steps[tu
         yield
     view.machine.store.stored(prefix)  # This refuses if the state was dropped meanwhile, and its index with it.
     return [report for report in found if _may_read(view, report.name)], following  # as permitted now (P56)
+
+
+def check_consumer(view: View, base: bytes) -> None:
+    """Refuse a caller who may not claim from the queue with this directory."""
+    if view.machine.rights.is_enforced:
+        view.check_read_and_write(base, end_of(base))
+    view.machine.store.stored(base)  # This refuses if the state was dropped, and its index with it.
 
 
 def count(machine: Machine, times: Times) -> Steps[dict[Trouble, int]]:
