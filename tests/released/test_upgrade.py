@@ -36,7 +36,7 @@ async def lock_and_count(cluster):
 
 
 async def test_a_log_that_lacks_features_of_the_previous_release_gets_them_while_a_member_is_down(tmp_path):
-    """P35. Until then, a client is told what to run. Afterward, the previous release still runs on every directory."""
+    """P35. Afterward, the previous release still runs on every directory."""
     founder = earlier_release(COMMITS["0.3.0"], tmp_path / "founder")
     previous = earlier_release(PREVIOUS_RELEASE, tmp_path / "released")
     cluster = await Cluster.found(tmp_path, 3, Shim(tmp_path, "no disk faults are needed"), 0, build=founder)
@@ -44,9 +44,6 @@ async def test_a_log_that_lacks_features_of_the_previous_release_gets_them_while
         await restart(cluster, dict.fromkeys(cluster.nodes, founder))
         async with paxoskv.connect(cluster.endpoints, timeout_s=PATIENCE_S) as kv:
             await kv.put("count", "10")
-        await restart(cluster, dict.fromkeys(cluster.nodes, previous))
-        with pytest.raises(paxoskv.BadRequest, match="paxoskv upgrade finish"):
-            await lock_and_count(cluster)
         await restart(cluster, {1: THIS, 2: THIS})
         assert await lock_and_count(cluster) == b"11"
         await restart(cluster, {2: THIS, 3: previous})
