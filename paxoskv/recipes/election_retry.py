@@ -8,8 +8,8 @@ from typing import Protocol
 
 from paxoskv.client_process.safe_logging import Log
 from paxoskv.errors import LeaseLost
+from paxoskv.recipes.base.endings import Outcome
 from paxoskv.recipes.base.retry import RETRY_S, WAIT_ERRORS
-from paxoskv.recipes.base.work import UnusableWork
 
 log = Log(__name__)
 
@@ -27,6 +27,15 @@ class CanBeLost(Protocol):
     @property
     def is_lost(self) -> bool:
         """Whether it is lost, or may be."""
+
+
+def raise_failure(outcome: Outcome) -> None:
+    """Raise what has kept a leader's work from succeeding, so that `Terms.term` passes on only an interrupt."""
+    if outcome.error is None or not outcome.failure:
+        return
+    if outcome.is_interrupt or isinstance(outcome.error, Exception):
+        raise outcome.error
+    raise RuntimeError(f"the work has ended with {outcome.failure}") from outcome.error
 
 
 class Terms:
@@ -69,7 +78,7 @@ class Terms:
                 if not is_loss and type(error) is not self._problem:
                     self._problem = type(error)
                     log.warning("%s: not leading, campaigning again: %s", self._what, error)
-            elif not self._began_s or isinstance(error, UnusableWork):
+            elif not self._began_s:
                 log.error("%s: stopped campaigning: %s", self._what, error)
                 raise
             else:

@@ -14,17 +14,19 @@ from paxoskv.client.ops import Compare
 from paxoskv.client_process import hooks
 from paxoskv.client_process.native_threads import start_real_thread, work_starter
 from paxoskv.errors import ClientClosed, OutcomeUnknown
+from paxoskv.recipes.base.endings import Ending
+from paxoskv.recipes.base.running import RunningWork
 from paxoskv.recipes.base.stoppable import STOP_S
-from paxoskv.recipes.base.work import Ending
+from paxoskv.recipes.base.work import Work, followed_by
 from paxoskv.recipes.queue.batches import BATCH_VALUES_MAX, PutTally, to_values
 from paxoskv.recipes.queue.items import Item
-from paxoskv.recipes.queue.run import ItemWork, check_item_work
+from paxoskv.recipes.queue.run import ItemRun, ItemWork, check_item_work
 from paxoskv.recipes.queue.worker import Worker
 from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating_pages, leaving, making
-from paxoskv.sync.job_threads import KEPT, Kept, deferred, on_main_thread_end, stop_at_exit
+from paxoskv.sync.job_threads import KEPT, Kept, deferred, in_span, on_main_thread_end, stop_at_exit
 from paxoskv.sync.store import Lost, Store, asyncio_store
-from paxoskv.sync.tracing import traced_as
+from paxoskv.sync.tracing import span_of, traced_as
 from paxoskv.sync.work_threads import call_in_thread
 
 
@@ -92,6 +94,7 @@ class Queue(Part[aio.Queue]):
         limit: int = 1,
         time_limit_s: float | None = None,
         stop_timeout_s: float = STOP_S,
+        after_run: Work | None = None,
         real_thread: bool = False,
     ) -> None:
         """Call `work` with each item, in up to `limit` threads, until SIGTERM, Ctrl-C, `stop` or the client's end.
@@ -99,17 +102,8 @@ class Queue(Part[aio.Queue]):
         See `paxoskv.Queue.run_forever`. An orderly exit of the process stops it too.
         real_thread: under gevent and eventlet, each item gets a real thread instead of a greenlet.
         """
-        check_item_work(work, is_blocking=True)
-        loop, queue = self._running(), self._aio
-        start = start_real_thread if real_thread else work_starter()
-
-        def attempt(item: Item) -> object:
-            item._of_run("lost").lost = Lost(item.lost, self)
-            return work(item)
-
-        def call(item: Item) -> Awaitable[Ending]:
-            return call_in_thread(queue._kv, queue._what, partial(attempt, item), start)
-
+        check_item_work(work, after_run, is_blocking=True)
+        loop, call = self._running(), self._call_of(work, after_run, real_thread)
         hooks.before_pools_close(on_main_thread_end)  # This imports modules, which the loop must not do.
         kept = Kept(loop, stop_timeout_s, self._client_link(), real_thread)
         started: list[Worker] = []  # An interrupt can come between the start and its answer.
@@ -134,6 +128,19 @@ class Queue(Part[aio.Queue]):
             return False
         self._aio._is_stopped = True
         return not self._aio._workers or self._running().call(self._aio.stop(timeout_s))
+
+    def _call_of(
+        self, work: Callable[[Item], object], after_run: Work | None, real_thread: bool
+    ) -> Callable[[Item, RunningWork], Awaitable[Ending]]:
+        queue, start = self._aio, start_real_thread if real_thread else work_starter()
+
+        def attempt(item: Item, running: RunningWork) -> object:
+            item._of_run("lost").lost = Lost(item.lost, self)
+            return in_span(span_of(ItemRun._attempt, queue), running, partial(work, item))
+
+        return lambda item, running: call_in_thread(
+            queue._kv, queue._what, followed_by(partial(attempt, item, running), after_run), start
+        )
 
     async def _start(self, work: ItemWork, kept: Kept, started: list[Worker]) -> None:
         started.append(worker := self._aio._start_worker(work))

@@ -14,7 +14,8 @@ from paxoskv.aio import Store
 from paxoskv.client_process import hooks
 from paxoskv.client_process.native_threads import Start, in_thread, start_real_thread, start_thread
 from paxoskv.client_process.safe_logging import Log
-from paxoskv.recipes.base.work import Ending, Work, failure_of
+from paxoskv.recipes.base.endings import Ending, failure_of
+from paxoskv.recipes.base.work import Work, own_thread
 from paxoskv.sync.job_threads import ending_of, wait_for_ending
 
 log = Log(__name__)
@@ -26,7 +27,7 @@ BLOCKED_S = 2.0
 async def call_in_thread(kv: Store, what: str, work: Work, start: Start) -> Ending:
     """Call work once in what `start` starts, as a `work.Call` does. what: the name of the job or queue in the log."""
     try:
-        thread = in_thread(partial(_run, work, start), start)
+        thread = own_thread(partial(_run, work, start), start)
     except RuntimeError as error:  # The process can start no further thread.
         return Ending(error)
     with _warning_if_blocked(what, start) if _starts_greenlets(start) else nullcontext():
@@ -36,9 +37,11 @@ async def call_in_thread(kv: Store, what: str, work: Work, start: Start) -> Endi
 def _run(work: Work, start: Start) -> Ending:
     """Call work. If a signal handler ends its greenlet, end the process too, as that would in a view."""
     with hooks.kept_from_children():
-        error, is_from_signal, *_ = ending = ending_of(work)
-    if not (is_from_signal and isinstance(error, KeyboardInterrupt | SystemExit)):
+        error, is_interrupt, *_ = ending = ending_of(work)
+    if not is_interrupt:
         return ending
+    if not isinstance(error, KeyboardInterrupt | SystemExit):
+        return Ending(error)  # This greenlet has only the one run, so killing it ends nothing else.
 
     def interrupt() -> None:
         raise error

@@ -224,10 +224,9 @@ async def test_each_start_that_succeeds_is_followed_by_a_stop(
     assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [KeyError, IndexError, IndexError]
 
 
-@pytest.mark.parametrize("functions", [(list, "stop"), (lambda: (step for step in ()),)], ids=["stop", "generator"])
-async def test_unusable_work_ends_the_campaign(node: FakeNode, kv: aio.Client, functions) -> None:
+async def test_a_stop_that_is_no_function_is_refused(node: FakeNode, kv: aio.Client) -> None:
     with pytest.raises(TypeError, match="the work"):
-        await asyncio.wait_for(Election(kv, "name").lead(*functions), PATIENCE_S)
+        await asyncio.wait_for(Election(kv, "name").lead(list, "stop"), PATIENCE_S)
     assert node.store.machine.keys == 0
 
 
@@ -239,7 +238,7 @@ async def test_work_that_returns_after_the_loss_of_the_lead_is_called_again(kv: 
         if len(tokens) == 1:
             election.lost.set()
 
-    await asyncio.wait_for(election.lead(work), PATIENCE_S)
+    await asyncio.wait_for(election.lead(work, in_thread=False), PATIENCE_S)
     assert (len(set(tokens)), caplog.text.count("returned at once")) == (2, 1)
 
 

@@ -70,8 +70,9 @@ def test_blocking_classes_have_the_methods_and_arguments_of_the_asyncio_ones(nam
     for attribute, call in public(theirs).items():
         if callable(call):
             expected = parameters(call)
-            if call in (aio.PeriodicJob.run, aio.PeriodicJob.run_forever):  # blocking work has the caller's thread
-                assert expected.pop()[0] == "in_thread"
+            if call in (aio.PeriodicJob.run, aio.PeriodicJob.run_forever, aio.Election.lead):
+                # Blocking work has the caller's thread.
+                expected.remove(("in_thread", inspect.Parameter.KEYWORD_ONLY, True, "bool"))
             found = parameters(getattr(ours, attribute))
             if call is aio.Queue.run_forever:  # only blocking work may get a greenlet
                 assert found.pop()[0] == "real_thread"

@@ -22,7 +22,7 @@ from paxoskv.cli.locks.locked_subprocess import check_command, run_child
 from paxoskv.cli.locks.scheduled_command import CommandJob
 from paxoskv.errors import LeaseLost, NoAnswer, PaxoskvError, Unavailable
 from paxoskv.recipes.base.clock_periods import LONGEST_S
-from paxoskv.recipes.jobs.schedules import to_schedule
+from paxoskv.recipes.base.schedules import to_schedule
 from paxoskv.recipes.locks import Holding
 
 LONG_WAIT_S = 5.0

@@ -12,8 +12,8 @@ from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.locks.locked_subprocess import timed_out
 from paxoskv.client import internals_for_recipes
 from paxoskv.errors import LeaseLost, Unavailable
-from paxoskv.recipes.base.work import Ending
-from paxoskv.recipes.jobs.attempt_runner import ATTEMPT_LOGGER
+from paxoskv.recipes.base.endings import Ending
+from paxoskv.recipes.base.running import RUN_LOGGER
 from paxoskv.recipes.jobs.periodic_job import Held
 
 Child = Callable[[Mapping[str, str], Callable[[], None]], Awaitable[int]]
@@ -32,7 +32,7 @@ class CommandJob:
 
     async def run(self) -> int:
         """Run the command unless this period is done, and return its exit code. Raises: LeaseLost, Failure."""
-        logging.getLogger(ATTEMPT_LOGGER).addHandler(logging.NullHandler())  # The error says why it was stopped.
+        logging.getLogger(RUN_LOGGER).addHandler(logging.NullHandler())  # The error says why it was stopped.
         outcome = await self._job._run_once(self._call, self._held)
         if outcome is None or outcome.error is None or isinstance(outcome.error, SystemExit):
             return self._code

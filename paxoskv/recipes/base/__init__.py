@@ -6,6 +6,7 @@ Where to start reading: `leased_key` (a key under its own lease), then `wait_que
   `acquisition_log` (the DEBUG lines).
 - Waiting: `waiter_lookup` (including etcd's clients), `rivals` (locks of other classes), `retry` (outages and
   timeouts).
-- The user's work: `work` (calling it), `stoppable` (how jobs and a queue's worker stop).
-- `mirror` keeps a local copy of keys, and `clock_periods` divides time in the same way on every host.
+- The user's work, for jobs, `lead` and a queue's worker: `work` (calling it), `running` (telling it to stop), `endings`
+  (what its ending means), `stoppable` (how jobs and a worker stop).
+- `mirror` keeps a local copy of keys. `clock_periods` and `schedules` divide time in the same way on every host.
 """

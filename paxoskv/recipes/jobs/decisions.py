@@ -12,11 +12,9 @@ from paxoskv.errors import BadRequest
 from paxoskv.kv.recipe_keys.job_runs import JobRun
 from paxoskv.kv.recipe_keys.jobs import Attempt, JobRecord
 from paxoskv.recipes.base import clock_periods
+from paxoskv.recipes.base.retry import BACKOFF_S_MAX
+from paxoskv.recipes.base.schedules import Cron, Schedule, Span
 from paxoskv.recipes.jobs.records import Records
-from paxoskv.recipes.jobs.schedules import Cron, Schedule, Span
-
-LONGEST_S = 3600.0
-"""The pause after a failure doubles up to this, unless the first one is longer."""
 
 VANISHED = "its runner died or lost the lock"
 
@@ -163,7 +161,7 @@ def begin(record: JobRecord, attempt: Attempt, limits: Limits) -> JobRecord:
     attempts = record.attempts + 1
     is_last = limits.max_attempts is not None and attempts >= limits.max_attempts
     doubled_s = 2 * record.pause_s if record.attempts and record.pause_s else 0.0
-    pause_s = None if is_last else max(limits.retry_delay_s, min(doubled_s, LONGEST_S))
+    pause_s = None if is_last else max(limits.retry_delay_s, min(doubled_s, BACKOFF_S_MAX))
     due_s = record.due_s if record.due_s <= attempt.run.started_s else attempt.run.due_s
     return replace(record, attempt=attempt, attempts=attempts, pause_s=pause_s, retry_s=None, due_s=due_s)
 

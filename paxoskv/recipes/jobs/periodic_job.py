@@ -31,15 +31,16 @@ from paxoskv.internal.untrusted_input import prose
 from paxoskv.kv.recipe_keys.job_runs import JobRun
 from paxoskv.kv.recipe_keys.jobs import Attempt, JobRecord
 from paxoskv.recipes.base import clock_periods
+from paxoskv.recipes.base.endings import Outcome
 from paxoskv.recipes.base.retry import RETRY_S, asking, through_refusals, until
+from paxoskv.recipes.base.schedules import Span, to_schedule
 from paxoskv.recipes.base.stoppable import STOP_S, is_stopping
 from paxoskv.recipes.base.wait_queue import QueuePosition, directory
-from paxoskv.recipes.base.work import Call, JobCall, Work, check_work, through_run
+from paxoskv.recipes.base.work import Call, Work, call_from_loop, check_after_run, check_work, followed_by, is_plain
 from paxoskv.recipes.jobs import decisions
-from paxoskv.recipes.jobs.attempt_runner import Outcome, RunningAttempt, outcome_of
+from paxoskv.recipes.jobs.attempt_runner import RunningAttempt
 from paxoskv.recipes.jobs.records import Records
-from paxoskv.recipes.jobs.schedules import Span, to_schedule
-from paxoskv.recipes.jobs.timetable import AGAIN_S, Decide, FinishedAttempt, Timed, Timetable
+from paxoskv.recipes.jobs.timetable import Decide, FinishedAttempt, Timed, Timetable
 from paxoskv.recipes.locks import Holding
 
 log = Log(__name__)
@@ -109,37 +110,32 @@ class PeriodicJob(Holding):
         self._limits = decisions.Limits(max_attempts, retry_delay_s, time_limit_s)
         self._timetables: WeakSet[Timetable] = WeakSet()
         self._is_stopped = False
-        self._scheduled: Decide | None = None
-        self._requests = 0  # how often the base class's `run` was called, or the lock was asked for
-        self._has_warned_of_no_lock = False
 
     @traced("run")
-    async def run(self, work: Work, *, in_thread: bool = False) -> bool:
+    async def run(self, work: Work, *, in_thread: bool = True) -> bool:
         """Run `work` unless it has run in this period or is paused. Return whether this call ran it.
 
         If another host is running it, wait, and take over if that host fails. work: an `async def` function is
-        cancelled if the lock is lost. A plain one is called on the loop, and its result is awaited if possible. Its
-        errors propagate, and the job then still counts as not done.
-        in_thread: call a plain function in a thread, so that the loop can renew the lock during slow work. A call that
-        is cancelled keeps the lock until the thread has ended. Without it, a function that blocks the loop for more
-        than a third of `ttl_s` gets a warning.
+        cancelled if the lock is lost. A plain one gets a thread, and its result is awaited on the loop if possible. Its
+        errors propagate, and the job then still counts as not done. A call that is cancelled sets `lost`, and keeps the
+        lock until the thread has ended.
+        in_thread: with False, a plain function is called on the loop, which renews no lock meanwhile.
         Raises: LeaseLost after a long pause or disconnection, when another host may repeat the work; TimeoutError.
         """
         check_work(work)
         return has_run(await self._run_once(self._call_of(work, in_thread=in_thread)))
 
-    async def run_forever(self, work: Work, *, in_thread: bool = False) -> None:
+    async def run_forever(self, work: Work, *, in_thread: bool = True, after_run: Work | None = None) -> None:
         """Run `work` at the start of each period, until `stop` or until the client closes. Call this on every replica.
 
         A new job waits for its next period. If periods are missed, the job runs once as soon as it can. Errors are
-        logged, and one of the replicas tries again. work, in_thread: as for `run`.
+        logged, and one of the replicas tries again. work, in_thread: as for `run`. after_run: as for a `Scheduler`.
         """
         check_work(work)
-        run = through_run(self, PeriodicJob, work, in_thread=in_thread)
-        call = self._call_of(run or work, in_thread=in_thread and not run)
-        error = await self._timetable_of(call, calls_run=bool(run)).run()
-        if error is not None:
-            raise error
+        check_after_run(after_run)
+        call = self._call_of(followed_by(work, after_run), in_thread=in_thread)
+        if (interrupt := await self._timetable_of(call).run()) is not None:
+            raise interrupt
 
     async def stop(self, timeout_s: float = STOP_S) -> bool:
         """End `run_forever`, now and for later calls. Running work may end first, as in `Scheduler.stop`."""
@@ -244,24 +240,24 @@ class PeriodicJob(Holding):
             )
 
     async def _acquire(self, me: Holder, limit_s: float | None, blocking: bool) -> bool:
-        self._requests += 1
+        for place, turn in self._turns.items():
+            if blocking and turn.running is not None and (place.holder is me or turn.running.is_calling):
+                raise RuntimeError(
+                    f"the work of {self._what} already runs with the job's lock, and would wait for itself: pass the"
+                    " work itself to `run` or `run_forever`, and not a function that calls `run` or enters the job"
+                )
         return await super()._acquire(me, limit_s, blocking)
 
     # Both clients and the command line run their work through the following methods.
 
     def _call_of(self, work: Work, *, in_thread: bool, is_abandoned: Callable[[], object] = bool) -> Call:
-        return lambda: JobCall(work, self._what, self._ttl_s, in_thread=in_thread, is_abandoned=is_abandoned).to_end()
+        return partial(call_from_loop, work, in_thread and is_plain(work), is_abandoned)
 
     def _timed(self, call: Call, held: Held | None = None) -> Timed:
         return Timed(self._name, self._schedule, partial(self._attempt, call, held, is_scheduled=True), self._tell)
 
-    def _timetable_of(
-        self, call: Call, held: Held | None = None, worker: threading.Thread | None = None, *, calls_run: bool = False
-    ) -> Timetable:
-        timed = self._timed(call, held)
-        if calls_run:
-            timed = timed._replace(attempt=partial(self._attempt_by_run, call))
-        timetable = Timetable(self._kv, [timed], worker)
+    def _timetable_of(self, call: Call, held: Held | None = None, worker: threading.Thread | None = None) -> Timetable:
+        timetable = Timetable(self._kv, [self._timed(call, held)], worker)
         self._timetables.add(timetable)
         if self._is_stopped:
             timetable.begin_stop()
@@ -269,7 +265,6 @@ class PeriodicJob(Holding):
 
     async def _run_once(self, call: Call, held: Held | None = None) -> Outcome | None:
         """Make an attempt now, unless the period is done or the job is paused."""
-        self._requests += 1
         began_s = clock_periods.now_s()
         wanted = self._schedule.at(began_s)
 
@@ -284,34 +279,8 @@ class PeriodicJob(Holding):
         now_s = clock_periods.now_s()
         if records.is_done(self._schedule, wanted, now_s) or decide(records, now_s).action == "wait":
             return None
-        tried = await self._attempt(call, held, self._scheduled or decide, is_scheduled=bool(self._scheduled))
+        tried = await self._attempt(call, held, decide, is_scheduled=False)
         return None if tried is None else tried.outcome
-
-    async def _attempt_by_run(self, call: Call, decide: Decide) -> FinishedAttempt:
-        """Let the `run` of a subclass make an attempt, within the schedule's limits."""
-        before = (await self._read()).job(self._schedule)
-        self._scheduled, requests = decide, self._requests
-        outcome = outcome_of(await call(), None)
-        self._scheduled = None
-        if (task := asyncio.current_task()) and task.cancelling():
-            raise asyncio.CancelledError
-        if self._requests == requests and not outcome.is_interrupt:
-            self._warn_of_no_lock()
-        record = None if outcome.is_interrupt else (await self._read()).job(self._schedule)
-        if record == before:  # The subclass has declined.
-            await asyncio.sleep(AGAIN_S)
-        return FinishedAttempt(outcome, AGAIN_S if record is None or record == before else record.pause_s)
-
-    def _warn_of_no_lock(self) -> None:
-        """Warn once. Nothing tells a `run` that has declined from one that has done the work without the lock."""
-        if not self._has_warned_of_no_lock:
-            self._has_warned_of_no_lock = True
-            log.warning(
-                "%s: the `run` of its subclass ended without taking the job's lock. That is harmless if it only "
-                "skipped the work. If it did the work, every replica repeats that about once a second: give the "
-                "method another name and pass it to `run_forever`, or let it pass the work to `super().run`",
-                self._what,
-            )
 
     @without_spans  # A schedule's wait for the job's lock is no call of the user.
     async def _attempt(
@@ -367,9 +336,9 @@ class PeriodicJob(Holding):
     async def _perform(self, call: Call, turn: _Turn, is_scheduled: bool) -> Outcome:
         """Run the work, and record its outcome. A caller that is cancelled waits only briefly for the record."""
         place = self._held()
-        turn.running = running = RunningAttempt(self._kv, place, self._what, call, self._limits.time_limit_s)
+        turn.running = running = RunningAttempt(self._kv, place, self._what)
         try:
-            outcome = await running.wait()
+            outcome = await running.run_in_task(call, self._limits.time_limit_s)
             if place.lease.is_lost and not outcome.failure and not internals_for_recipes.why_closed(self._kv):
                 log.warning("%s has outlasted its lock: raise ttl_s if the work stalls its process", self._what)
             elif running.reason is None:  # Nothing has reported a loss, and the release may yet find one.

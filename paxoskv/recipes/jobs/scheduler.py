@@ -17,7 +17,7 @@ from paxoskv.errors import BadRequest
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.recipes.base.stoppable import STOP_S, is_cancelled
 from paxoskv.recipes.base.wait_queue import to_store
-from paxoskv.recipes.base.work import Call, Work, check_work, followed_by
+from paxoskv.recipes.base.work import Call, Work, check_after_run, check_work, followed_by
 from paxoskv.recipes.jobs.periodic_job import PeriodicJob
 from paxoskv.recipes.jobs.timetable import Timed, Timetable
 
@@ -35,13 +35,13 @@ class Scheduler:
     A plain function gets a thread for each run. `jobs["nightly"]` is the `PeriodicJob`, with `due`, `guard` and `lost`.
     Closing the client calls `stop`. An event loop that ends without either cancels running work.
 
-    after_run: a plain function that is called after each run, in the same thread. It can close database connections.
+    after_run: a plain function that is called after each run, in the same thread. Django's database connections
+    are closed without it.
     stop_timeout_s: how long a stop waits for running work.
     """
 
     def __init__(self, kv: Store, *, after_run: Work | None = None, stop_timeout_s: float = STOP_S) -> None:
-        if after_run is not None:
-            check_work(after_run, is_blocking=True)
+        check_after_run(after_run)
         to_limit_s(stop_timeout_s)
         self._kv = to_store(kv)
         self._after_run = after_run
@@ -140,6 +140,5 @@ class Scheduler:
 
 async def _keep(timetable: Timetable) -> None:
     """Run a timetable. An interrupt that has hit a coroutine ends the event loop, as in any other task."""
-    error = await timetable.run()
-    if isinstance(error, KeyboardInterrupt | SystemExit):
-        raise error
+    if (interrupt := await timetable.run()) is not None:
+        raise interrupt

@@ -14,7 +14,7 @@ from paxoskv.client.lease_arguments import attachment
 from paxoskv.client.ops import Compare
 from paxoskv.errors import BadRequest
 from paxoskv.kv.queues.records import Origin, to_ms
-from paxoskv.recipes.jobs.decisions import LONGEST_S
+from paxoskv.recipes.base.retry import BACKOFF_S_MAX
 from paxoskv.recipes.queue.operations import Writes
 
 _FIRST_BACKOFF_S = 1.0
@@ -140,4 +140,4 @@ class Retries:
     def delay_s(self, attempts: int) -> float:
         """Return how long an item waits after this many failed attempts. The doubling ends as that of jobs does."""
         doublings = min(attempts - 1, sys.float_info.mant_dig) if self.backoff else 0  # Any more could overflow.
-        return max(self.first_s, min(self.first_s * 2.0**doublings, LONGEST_S))
+        return max(self.first_s, min(self.first_s * 2.0**doublings, BACKOFF_S_MAX))

@@ -10,7 +10,8 @@ import pytest
 
 from paxoskv import PeriodicJob
 from paxoskv.aio import Scheduler
-from paxoskv.recipes.base.work import JobCall, UnusableWork, call_blocking, call_on_loop, check_work, failure_of
+from paxoskv.recipes.base.endings import RETURNED, failure_of
+from paxoskv.recipes.base.work import call_blocking, call_from_loop, call_on_loop, check_work
 
 pytestmark = pytest.mark.real_time
 
@@ -35,14 +36,13 @@ def throw(error):
 
 @pytest.mark.parametrize("generator", [steps, async_steps])
 async def test_a_generator_is_refused_on_every_way(generator):
-    calls = [JobCall(lambda: generator(), "job", 10, in_thread=in_thread) for in_thread in (False, True)]
     for refuse in (check_work, call_blocking):
-        with pytest.raises(UnusableWork):
+        with pytest.raises(TypeError, match=r"yield|generator"):
             refuse(generator)
-    for call in (*calls, lambda: call_on_loop(generator)):
-        with pytest.raises(UnusableWork):
-            await call()
-    assert not any(call.has_succeeded for call in calls)
+    with pytest.raises(TypeError, match="returned a generator"):
+        await call_on_loop(generator)
+    for in_thread in (False, True):
+        assert "returned a generator" in str((await call_from_loop(generator, in_thread)).error)
 
 
 async def test_a_blocking_job_may_return_a_future_that_has_ended_or_whose_loop_runs():
@@ -51,7 +51,7 @@ async def test_a_blocking_job_may_return_a_future_that_has_ended_or_whose_loop_r
     (ended := idle.create_future()).set_result(None)
     idle.close()
     call_blocking(lambda: ended)
-    with pytest.raises(UnusableWork):
+    with pytest.raises(TypeError, match="returned a future"):
         call_blocking(lambda: asyncio.Future(loop=idle))
 
 
@@ -63,23 +63,21 @@ def test_a_failure_is_described_by_its_class_and_message(error, text):
 @pytest.mark.parametrize(
     ("error", "raised"),
     [
-        (RuntimeError("There is no current event loop in thread"), UnusableWork),
+        (RuntimeError("There is no current event loop in thread"), TypeError),
         (RuntimeError("its own"), RuntimeError),
         (ValueError("no running event loop"), ValueError),
         (StopIteration(), RuntimeError),
     ],
 )
 async def test_the_error_of_a_thread_reaches_the_caller(error, raised):
-    call = JobCall(lambda: throw(error), "job", 10, in_thread=True)
-    with pytest.raises(raised):
-        await asyncio.wait_for(call(), PATIENCE_S)
-    assert not call.has_succeeded
+    ending = await asyncio.wait_for(call_from_loop(lambda: throw(error), in_thread=True), PATIENCE_S)
+    assert type(ending.error) is raised
 
 
 async def test_a_thread_sees_the_context_of_its_caller():
     request, seen = contextvars.ContextVar("request"), []
     request.set(7)
-    await JobCall(lambda: seen.append(request.get()), "job", 10, in_thread=True)()
+    await call_from_loop(lambda: seen.append(request.get()), in_thread=True)
     assert seen == [7]
 
 
@@ -90,14 +88,12 @@ async def test_a_thread_sees_the_context_of_its_caller():
 )
 async def test_a_cancelled_call_waits_for_its_thread_and_succeeds_only_if_that_did_the_work(end, has_succeeded):
     go_on = threading.Event()
-    call = JobCall(lambda: go_on.wait(PATIENCE_S) and end(), "job", 10, in_thread=True)
-    calling = asyncio.create_task(call())
+    calling = asyncio.create_task(call_from_loop(lambda: go_on.wait(PATIENCE_S) and end(), in_thread=True))
     for _ in range(4):
         await asyncio.sleep(0)
         assert calling.cancel()
     go_on.set()
-    await asyncio.wait([calling])
-    assert (calling.cancelled(), call.has_succeeded) == (True, has_succeeded)
+    assert (await calling == RETURNED) == has_succeeded
 
 
 async def test_a_scheduler_that_was_started_twice_stops_once_and_logs_a_late_failure(kv, caplog):

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from paxoskv import InvalidValue, JobRun
 from paxoskv.kv.recipe_keys.jobs import Attempt, JobRecord, name_of, parse_record
+from paxoskv.recipes.base.schedules import to_schedule
 from paxoskv.recipes.jobs import decisions
 from paxoskv.recipes.jobs.records import Records
-from paxoskv.recipes.jobs.schedules import to_schedule
 
 HOURLY = to_schedule(None, "@hourly", None)
 START = 3600 * 1000

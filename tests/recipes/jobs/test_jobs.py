@@ -139,7 +139,7 @@ async def test_the_due_time_stays_while_a_run_goes_on(kv, clock):
     assert [*seen, job.due] == [datetime(2024, 10, 4, tzinfo=UTC), datetime(2024, 10, 5, tzinfo=UTC)]
 
 
-@pytest.mark.parametrize("options", [{}, {"in_thread": True}])
+@pytest.mark.parametrize("options", [{}, {"in_thread": False}])
 async def test_the_asyncio_job_runs_any_function_once(kv, options):
     threads = []
 
@@ -152,7 +152,7 @@ async def test_the_asyncio_job_runs_any_function_once(kv, options):
     for name, work in enumerate([note, partial(lambda: note_later()), note_later]):
         job = PeriodicJob(kv, str(name), 1e7)
         assert [await job.run(work, **options), await job.run(work, **options)] == [True, False]
-    assert [thread is threading.current_thread() for thread in threads] == [not options, True, True]
+    assert [thread is threading.current_thread() for thread in threads] == [bool(options), True, True]
 
 
 async def test_a_plain_function_may_use_the_loop_through_a_helper(kv):
@@ -170,38 +170,30 @@ async def test_a_plain_function_may_use_the_loop_through_a_helper(kv):
         return start_all()
 
     job = PeriodicJob(kv, "name", 1e7)
-    with pytest.raises(TypeError, match="ran in a thread"):
-        await job.run(asyncio.get_running_loop, in_thread=True)
-    assert [await job.run(work), await job.run(work)] == [True, False]
+    with pytest.raises(TypeError, match=r"ran in a thread.*`async def`.*`in_thread=False`"):
+        await job.run(asyncio.get_running_loop)
+    assert [await job.run(work, in_thread=False), await job.run(work)] == [True, False]
     assert steps == ["began", "ended", "ended"]
-
-
-@pytest.mark.parametrize(("took_s", "in_thread", "warnings"), [(9, False, 0), (11, False, 1), (11, True, 0)])
-async def test_a_function_that_blocks_the_loop_for_long_is_warned(kv, monkeypatch, caplog, took_s, in_thread, warnings):
-    steps_s = []
-    monkeypatch.setattr("paxoskv.recipes.base.work.time", SimpleNamespace(monotonic=lambda: sum(steps_s)))
-    assert await PeriodicJob(kv, "name", 1e7, ttl_s=30).run(partial(steps_s.append, took_s), in_thread=in_thread)
-    assert caplog.text.count("pass `in_thread=True`") == warnings
 
 
 async def test_a_plain_function_that_returns_is_done_despite_a_cancellation_or_a_doubt_about_the_lock(kv):
     cancelled, doubted = PeriodicJob(kv, "cancelled", 1e7), PeriodicJob(kv, "doubted", 1e7)
-    running = asyncio.create_task(cancelled.run(lambda: running.cancel()))
+    running = asyncio.create_task(cancelled.run(lambda: running.cancel(), in_thread=False))
     await asyncio.wait([running])
     assert running.cancelled()
-    assert await doubted.run(lambda: doubted.lost.set())
+    assert await doubted.run(lambda: doubted.lost.set(), in_thread=False)
     assert [await cancelled.run(nothing), await doubted.run(nothing)] == [False, False]
 
 
-@pytest.mark.parametrize("options", [{}, {"in_thread": True}])
-async def test_run_forever_uses_a_thread_only_if_asked(kv, options):
+@pytest.mark.parametrize("options", [{}, {"in_thread": False}])
+async def test_run_forever_uses_a_thread_unless_told_otherwise(kv, options):
     job, threads = PeriodicJob(kv, "name", 1e7), []
     await job.reset()
     running = asyncio.create_task(job.run_forever(lambda: threads.append(threading.current_thread()), **options))
     await eventually(lambda: threads, PATIENCE_S)
     running.cancel()
     await asyncio.wait([running])
-    assert [thread is threading.current_thread() for thread in threads] == [not options]
+    assert [thread is threading.current_thread() for thread in threads] == [bool(options)]
 
 
 async def test_a_future_that_nothing_runs_leaves_the_period_open(blocking):
@@ -233,11 +225,8 @@ async def test_work_that_runs_nothing_is_refused_and_leaves_the_period_open(kv, 
     for work in (steps, partial(lambda: steps())):
         with pytest.raises(TypeError, match=r"yield|generator"):
             await run(work, period_s=1e7)
-    for call in ("run", "run_forever"):
-        job = sync.PeriodicJob(blocking, "name", 1e7)
-        await asyncio.to_thread(job.reset)
-        with pytest.raises(TypeError, match="returned a coroutine"):
-            await asyncio.to_thread(getattr(job, call), partial(lambda: nothing()))
+    with pytest.raises(TypeError, match="returned a coroutine"):
+        await asyncio.to_thread(sync.PeriodicJob(blocking, "name", 1e7).run, partial(lambda: nothing()))
     assert await run(list, period_s=1e7)
 
 

@@ -21,8 +21,8 @@ from paxoskv.client.admin.jobs import change_job
 from paxoskv.kv.recipe_keys.job_reports import StoredJob
 from paxoskv.kv.recipe_keys.jobs import parse_record
 from paxoskv.recipes.base import clock_periods
+from paxoskv.recipes.base.schedules import to_schedule
 from paxoskv.recipes.jobs import timetable
-from paxoskv.recipes.jobs.schedules import to_schedule
 from tests import virtual_time
 
 ZONE = "Europe/Berlin"

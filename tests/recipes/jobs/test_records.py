@@ -10,8 +10,8 @@ import pytest
 from paxoskv import InvalidValue, JobRun, LeaseLost, PeriodicJob
 from paxoskv.kv.recipe_keys.job_runs import RECORD_BYTES_MAX, parse_run
 from paxoskv.kv.recipe_keys.jobs import parse_record
+from paxoskv.recipes.base.schedules import to_schedule
 from paxoskv.recipes.jobs.records import STARTS_KEPT, Records
-from paxoskv.recipes.jobs.schedules import to_schedule
 
 HOUR_S = 3600
 FIXED, CRON = to_schedule(HOUR_S, None, None), to_schedule(None, "@hourly", None)

@@ -169,7 +169,7 @@ async def test_a_job_that_hangs_or_cannot_run_leaves_the_others_alone(kv, caplog
     async with scheduler:
         await asyncio.sleep(35)
     assert [(later - earlier).seconds for earlier, later in pairwise(runs)] == [10, 10]
-    assert caplog.text.count("the job 'unusable' is no longer scheduled") == 1
+    assert caplog.text.count("the job 'unusable' failed, and has no attempt left") == len(runs)
 
 
 async def test_a_coroutine_that_hides_its_cancellation_at_the_time_limit_has_failed(replica, due):
@@ -287,7 +287,7 @@ def test_run_forever_calls_the_work_in_its_own_thread_and_outlasts_an_exit(node)
 
 async def test_an_exit_on_the_main_thread_ends_the_schedule_and_is_logged(kv, due, caplog):
     with pytest.raises(SystemExit):
-        await due.run_forever(sys.exit)
+        await due.run_forever(sys.exit, in_thread=False)
     assert caplog.record_tuples[0][1:] == (
         logging.ERROR,
         "the job 'name' is no longer scheduled in this process: interrupted by SystemExit",

@@ -13,7 +13,7 @@ from hypothesis import given, settings, strategies as st
 import paxoskv
 from paxoskv import BadRequest
 from paxoskv.kv.recipe_keys.job_runs import parse_run
-from paxoskv.recipes.jobs.schedules import to_schedule
+from paxoskv.recipes.base.schedules import to_schedule
 
 CHANGES = {
     "Europe/Berlin": ("2027-03-28", "2027-10-31"),
