@@ -54,6 +54,7 @@ class PickedItem(Struct, array_like=True, gc=False):
     """An item that a queue hands out. attempts: including this one. value: None if it is large, and has to be read.
 
     origin: as `paxoskv.kv.queues.records` encodes it, or None for a plain item. note: what its last claim has left.
+    tally: how its earlier starts have ended, encoded likewise, or None if it had none.
     """
 
     number: Unsigned
@@ -61,6 +62,7 @@ class PickedItem(Struct, array_like=True, gc=False):
     value: bytes | None
     origin: bytes | None
     note: bytes
+    tally: bytes | None
 
 
 class DueCron(Struct, array_like=True, gc=False):

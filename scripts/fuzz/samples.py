@@ -89,14 +89,15 @@ def operation_list(rng: Random, key: bytes, value: bytes) -> list[operations.Ope
 
 def queue_operations(rng: Random, value: bytes) -> list[operations.Operation]:
     """Return one operation on a queue of every kind."""
-    ends = [(rng.randrange(1, 4), rng.randrange(9), rng.randrange(3), True, rng.choice((0, 500)), value)]
+    counted = rng.randrange(5), rng.choice((0, 500)), value, rng.random() < 0.5, 90_000
+    ends = [(rng.randrange(1, 4), rng.randrange(9), rng.randrange(3), *counted)]
     periods = [(b"k", "* * * * *", "UTC", 60.0, 60.0, 120.0)]
     return [
         (operations.ENQUEUE, QUEUE, [value, value], rng.randrange(2)),
         (operations.SCHEDULE, QUEUE, b"k", value, 60.0, False, "* * * * *", "UTC"),
         (operations.SCHEDULE, QUEUE, b"k", value, 60.0, True, None, None),
-        (operations.UNSCHEDULE, QUEUE, b"k"),
-        (operations.EXCHANGE, QUEUE, ends, periods, rng.randrange(3), rng.randrange(3), 90_000, 500, rng.randrange(2)),
+        (operations.UNSCHEDULE, QUEUE, b"k", rng.randrange(9)),
+        (operations.EXCHANGE, QUEUE, ends, periods, rng.randrange(3), rng.randrange(3), 90_000, 500, rng.randrange(4)),
     ]
 
 
@@ -179,7 +180,7 @@ def requests(rng: Random) -> list[Tree]:
         (protocol.RANGE, number, mode, b"", b"", rng.randrange(20), rng.randrange(8)),
         (protocol.RANGE, number, mode, b"", b"z", rng.randrange(20), rng.randrange(8), *small),
         (protocol.SIZES, number, mode, key[: small[0]], key[: small[1]], small[2]),
-        (protocol.AWAIT_ITEM, number, QUEUE, *small[:3]),
+        (protocol.AWAIT_ITEM, number, QUEUE, *small[:3], 1),
         (protocol.LS, number, mode, key[: small[0]], key[: small[1]], small[2]),
         (protocol.HISTORY, number, mode, key, *small[:2]),
         (protocol.STATUS, number),

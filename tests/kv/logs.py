@@ -92,22 +92,22 @@ def queue_write(random: Random, machine: Machine) -> ops.Operation:
     keys, store = QueueLayout(QUEUE), machine.store
     name, due_s, cron = b"k%d" % random.randrange(4), float(random.randrange(9)), random.choice([None, None, "c"])
     ends = tuple(
-        (keys.number_of(key), record[1] - (random.random() < 0.1), random.randrange(3), random.random() < 0.8, *rest)
+        (keys.number_of(key), record[1] - (random.random() < 0.1), random.randrange(3), random.randrange(5), *rest)
         for key in store.keys_between(keys.claims, keys.items)
         if (record := store.get(key)) and random.random() < 0.6
-        for rest in [(random.choice([0, 5, 5]), random.choice([b"", b"why"]))]
+        for rest in [(random.choice([0, 5, 5]), random.choice([b"", b"why"]), random.random() < 0.5, 7)]
     )
     found = decode((store.get(keys.record(name)) or [None])[0], Record)
     periods = ((name, "c", None, found.due_s, found.due_s, found.due_s + 1),) if found and cron else ()
     lease = random.choice([0, 404, *[one.lease for one in machine.list_leases(0, 9)] * 3])
-    picks = random.randrange(4), lease, random.randrange(12_000), 50, random.randrange(2)
+    picks = random.randrange(4), lease, random.randrange(12_000), 50, random.randrange(4)
     number = random.randint(0, 3) + int((store.get(keys.last) or [0])[0]) - 3
-    by_hand = random.choice([keys.item, keys.claim, keys.attempts])(max(number, 1))
+    by_hand = random.choice([keys.item, keys.claim, keys.attempts, keys.suspect])(max(number, 1))
     choices = [
         (ops.ENQUEUE, QUEUE, tuple(value(random) for _ in range(random.randint(1, 2))), random.randrange(2)),
         *[(ops.SCHEDULE, QUEUE, name, random.choice([b"a", b"b" * 900]), due_s, not cron and due_s < 4, cron, None)]
         * 2,
-        (ops.UNSCHEDULE, QUEUE, name),
+        (ops.UNSCHEDULE, QUEUE, name, ends[0][1] if ends else 0),
         *[(ops.EXCHANGE, QUEUE, ends, periods, *picks)] * 4,
         ops.txn([], [(ops.EXCHANGE, QUEUE, ends, periods, *picks), ops.put(b"refused", b"", 404)]),
         random.choice([ops.delete(by_hand), ops.put(by_hand, b"1"), ops.delete_range(keys.claims, by_hand)]),

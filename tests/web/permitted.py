@@ -78,7 +78,7 @@ COMMANDS = {
     commands.RELEASE: each(KEYS, BOTH, lambda key: (commands.RELEASE, [if_absent(key)], [ops.delete(key)], [], 7)),
     ops.ENQUEUE: each(QUEUES, BOTH, lambda queue: (ops.ENQUEUE, queue, [b"1"], 0)),
     ops.SCHEDULE: each(QUEUES, BOTH, lambda queue: (ops.SCHEDULE, queue, b"k", b"1", 1.0, False, None, None)),
-    ops.UNSCHEDULE: each(QUEUES, BOTH, lambda queue: (ops.UNSCHEDULE, queue, b"k")),
+    ops.UNSCHEDULE: each(QUEUES, BOTH, lambda queue: (ops.UNSCHEDULE, queue, b"k", 0)),
     ops.EXCHANGE: each(QUEUES, BOTH, lambda queue: (ops.EXCHANGE, queue, [], [], 1, 0, 0, 1000, 0)),
     commands.GRANT: once(USER, (commands.GRANT, 60_000)),
     commands.GRANT_WITH: once(USER, (commands.GRANT_WITH, 60_000, 0, commands.SHARED)),
@@ -117,7 +117,7 @@ OWN = {
     protocol.JOBS: each(FOLDERS, READ, lambda prefix: (prefix, b"")),
     protocol.RIVALS: each(PREFIXES, BOTH, lambda prefix: (prefix + b"n/.lock/", prefix + b"n/.lock/1")),
     protocol.QUEUES: each(FOLDERS, READ, lambda prefix: (prefix, b"")),
-    protocol.AWAIT_ITEM: each(QUEUES, BOTH, lambda queue: (queue, 1, 0, 0)),
+    protocol.AWAIT_ITEM: each(QUEUES, BOTH, lambda queue: (queue, 1, 0, 0, 1)),
     protocol.WATCH: each(RANGES, READ, lambda bounds: (*bounds, 1 << 40, 0)),
     protocol.LEASE: once(ADMIN, (FRESH, 1 << 41)),  # not the user's own
     protocol.FOLLOW_KEYS: once(ANYBODY, ((7).to_bytes(8, "little"),) * 2),

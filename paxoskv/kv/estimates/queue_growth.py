@@ -16,6 +16,7 @@ from paxoskv.kv.key_records import HEADER_BYTES
 from paxoskv.kv.operations import CREATED, DONE, EQUAL
 from paxoskv.kv.queues.records import Record
 from paxoskv.kv.queues.schedules import has_same_times
+from paxoskv.kv.queues.tallies import TALLY_BYTES_MAX
 from paxoskv.kv.quota_usage import GROUP_BYTES, INDEX_BYTES, KEY_BYTES
 from paxoskv.kv.recipe_keys.queue_keys import KEYED_VALUE_BYTES_MAX, NUMBERED_BYTES_MAX, QueueLayout
 
@@ -63,12 +64,12 @@ def most_bytes(operation: QueueOperation, known_record: Callable[[bytes], Record
 
 
 def _of_exchange(exchange: Exchange, key_bytes: int, known_record: Callable[[bytes], Record | None]) -> int:
-    """An end frees a claim, which makes up for its delay or for the longer key of a parked item, but not for a note."""
-    size_bytes = sum(key_bytes + len(end.note) for end in exchange.ends if end.note)
+    """An end frees a claim, which makes up for its delay or for the longer key of a parked item."""
+    size_bytes = sum(2 * key_bytes + len(end.note) + TALLY_BYTES_MAX for end in exchange.ends if end.needs_room)
     if not exchange.count and not exchange.periods:
         return size_bytes
-    # A pick adds a claim with its index and a counter. A single time also adds an item, and trades its waiting key for
-    # an origin. A cron key keeps its waiting key and its value.
+    # A pick adds a claim with its index and a counter, and for an item that was tried a tally. A single time adds an
+    # item instead of that, and trades its waiting key for an origin. A cron key keeps its waiting key and its value.
     pick_bytes = 3 * key_bytes + INDEX_BYTES + len(exchange.key) + NUMBERED_BYTES_MAX + _FIELDS_BYTES
     for period in exchange.periods:
         record = known_record(QueueLayout(exchange.key).record(period.item_key))

@@ -3,6 +3,8 @@
 from abc import ABC, abstractmethod
 
 from paxoskv.kv.key_records import VALUE, Record
+from paxoskv.kv.queues.records import Origin, decode
+from paxoskv.kv.queues.tallies import Tally, starts_in
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 
 RESTORED_REVISION_MIN = 10**15
@@ -33,8 +35,8 @@ class QueueKeys(QueueLayout, ABC):
         """Return the first of so many consecutive numbers that the queue has never used."""
 
     @abstractmethod
-    def first_free(self, was_tried: bool, start: bytes) -> bytes | None:
-        """Return the first item from the key `start` on that has no claim. was_tried: it has a counter of attempts."""
+    def first_free(self, kind: int, start: bytes) -> bytes | None:
+        """Return the first item from the key `start` on that has no claim, and is of this one of FREE_KINDS."""
 
     @abstractmethod
     def first_waiting(self) -> bytes | None:
@@ -45,10 +47,28 @@ class QueueKeys(QueueLayout, ABC):
         record = self.get(key)
         return None if record is None else record[VALUE]
 
+    def origin_of(self, number: int) -> Origin | None:
+        """Return what an item was made for, unless it is a plain one."""
+        return decode(self.value(self.origin(number)), Origin)
+
+    def starts_of(self, number: int) -> int:
+        """Return how often an item was started."""
+        return starts_in(self.value(self.attempts(number)))
+
+    def stored_tally(self, number: int) -> Tally | None:
+        """Return the tally of an item, if it has that key."""
+        return decode(self.value(self.tally(number)), Tally)
+
     def delete_item(self, number: int) -> None:
-        """Remove an item with all that belongs to it, except its origin."""
-        for key in self.item(number), self.claim(number), self.attempts(number), self.reason(number):
+        """Remove an item with all that belongs to it."""
+        for key in self.item(number), self.claim(number), self.origin(number), *self.past(number):
             self.delete(key)
+
+    def park(self, number: int, value: bytes, starts: int) -> None:
+        """Set an item aside. It keeps its origin and its last reason."""
+        self.put(self.parked(number) + b"%d" % starts, value)
+        for key in self.item, self.claim, self.attempts, self.suspect, self.tally:
+            self.delete(key(number))
 
 
 def next_number(last: int, revision: int) -> int:

@@ -22,4 +22,4 @@ def carry_out(keys: QueueKeys, operation: QueueOperation) -> Any:
             return ScheduledKey(keys, operation.item_key).put(operation)
         case _:
             assert isinstance(operation, Unschedule), f"the rules lack the operation {operation.name}"
-            return int(ScheduledKey(keys, operation.item_key).remove())
+            return int(ScheduledKey(keys, operation.item_key).remove(operation.spared))

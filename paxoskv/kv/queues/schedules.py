@@ -2,7 +2,7 @@
 
 A key has a record. While a time lies ahead, the record names one waiting key. When that time has come and a consumer
 has room, the key makes an ordinary item, with an origin that leads back to the key. A key never has two items, so a
-time that comes while the last item is still there has to wait for it.
+time that comes while the last item is still there has to wait for it, unless that item gives way and is parked.
 
 An import or a deletion by hand can leave parts behind. So nothing counts only because it exists: a record without a
 time ahead counts only while its item is there, and a waiting key only while its record names it.
@@ -13,18 +13,23 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from paxoskv.kv.command_schema import Period, Schedule
-from paxoskv.kv.key_records import LEASE, is_deadline
+from paxoskv.kv.key_records import CREATED, LEASE, is_deadline
 from paxoskv.kv.queues.keys import QueueKeys
 from paxoskv.kv.queues.records import Origin, Record, decode, encode, to_ms, used_up
+from paxoskv.kv.queues.tallies import Tally, one_more
 
 
 class _Item(NamedTuple):
-    """The item that a key has now. is_running: a consumer has it."""
+    """The item that a key has now. claimed: the revision of a consumer's claim, or None if no consumer has it."""
 
     number: int
     value: bytes
     origin: Origin
-    is_running: bool
+    claimed: int | None
+
+    @property
+    def is_running(self) -> bool:
+        return self.claimed is not None
 
 
 class ScheduledKey:
@@ -50,10 +55,14 @@ class ScheduledKey:
         else:
             self._put_timed(Record(put.due_s, to_ms(put.due_s), put.value, put.cron, put.timezone))
 
-    def remove(self) -> bool:
-        """Remove the key with its item, and return whether it had a time ahead or an item."""
-        self._withdraw()
-        self._write(None)
+    def remove(self, spared: int) -> bool:
+        """Remove the key with its item, and return whether it had a time ahead or an item. spared: see `Unschedule`."""
+        if (item := self._item) is not None and item.claimed == spared:
+            self._keys.put(self._keys.origin(item.number), encode(replace(item.origin, is_replaced=True)))
+            self._write(used_up(item.number, item.origin))  # A put that follows must still wait for the run.
+        else:
+            self._withdraw()
+            self._write(None)
         return self.record is not None and (self.record.look_ms is not None or self._item is not None)
 
     def make_single(self, record: Record) -> int:
@@ -82,16 +91,51 @@ class ScheduledKey:
         old = self.record
         if old == used_up(number, origin):
             self._write(None)
-        elif old is not None and old.number == number and (old.look_ms or 0) > to_ms(old.due_s):
-            self.look_at(old, to_ms(old.due_s))
+        else:
+            self.stop_waiting_for(number)
+
+    def stop_waiting_for(self, number: int) -> None:
+        """Let the key be due again, if its next time was postponed for this item."""
+        if self.record is not None and self.record.number == number:
+            self._write(_not_postponed(self.record))
+
+    def give_way(self) -> bool:
+        """Park the item that is in the way of the key's next time, if its consumer has said so. Say whether it was."""
+        keys, item = self._keys, self._current
+        if item is None or item.is_running or not (keys.stored_tally(item.number) or Tally()).gives_way:
+            return False
+        keys.park(item.number, bytes(item.value), starts := keys.starts_of(item.number))
+        self.on_item_parked(item.number, item.origin, starts, supersedes=True)
+        return True
+
+    def on_item_parked(self, number: int, origin: Origin, starts: int, *, supersedes: bool) -> None:
+        """Like `on_item_gone`. supersedes: the item takes the place of the last one that was parked in this way."""
+        old = self.record
+        if not supersedes or old is None or not old.cron or old.number != number or origin.has_left:
+            self.on_item_gone(number, origin)
+            return
+        if old.parked is not None and (earlier := self._discard(*old.parked)):
+            self._keys.put(self._keys.tally(number), encode(Tally(earlier=earlier)))
+        self._write(replace(_not_postponed(old), parked=(number, starts)))
+
+    def _discard(self, number: int, starts: int) -> int:
+        """Delete a parked item, unless somebody has dealt with it. Return how many items it has stood for."""
+        keys = self._keys
+        parked, origin = keys.parked(number) + b"%d" % starts, keys.origin_of(number)
+        if keys.get(parked) is None or origin is None or origin.has_left:
+            return 0
+        count = one_more((keys.stored_tally(number) or Tally()).earlier)
+        for key in parked, keys.origin(number), keys.reason(number), keys.tally(number):
+            keys.delete(key)
+        return count
 
     def _item_of(self, number: int) -> _Item | None:
         keys = self._keys
         value, claim = keys.value(keys.item(number)), keys.get(keys.claim(number))
-        origin = decode(keys.value(keys.origin(number)), Origin)
+        origin = keys.origin_of(number)
         if value is None or origin is None or origin.has_left or origin.key.encode() != self._name:
             return None
-        return _Item(number, value, origin, claim is not None and not is_deadline(claim[LEASE]))
+        return _Item(number, value, origin, None if claim is None or is_deadline(claim[LEASE]) else claim[CREATED])
 
     def _put_timed(self, new: Record) -> None:
         old, item = self.record, self._current
@@ -132,15 +176,15 @@ class ScheduledKey:
         keys, number = self._keys, item.number
         keys.put(keys.item(number), value)
         keys.put(keys.origin(number), encode(replace(item.origin, serial=serial)))
-        keys.delete(keys.attempts(number))
-        keys.delete(keys.reason(number))
+        for key in keys.past(number):
+            keys.delete(key)
         if not item.is_running:
             keys.delete(keys.claim(number))
 
     def _replace(self, new: Record) -> None:
         """Write a new schedule. It withdraws an item that is not running, and waits for one that is."""
         keys, item = self._keys, self._item
-        new = replace(new, serial=keys.draw(1))
+        new = replace(new, serial=keys.draw(1), parked=self.record.parked if self.record and new.cron else None)
         if item is None or not item.is_running:
             self._withdraw()
             self._write(new)
@@ -161,7 +205,6 @@ class ScheduledKey:
     def _withdraw(self) -> None:
         if self._item is not None:
             self._keys.delete_item(self._item.number)
-            self._keys.delete(self._keys.origin(self._item.number))
 
     def _write(self, new: Record | None) -> None:
         """Replace or delete the record, and keep its waiting key in step."""
@@ -175,6 +218,10 @@ class ScheduledKey:
             keys.delete(keys.waiting(old_ms, name))
         if new_ms is not None and new_ms != old_ms:
             keys.put(keys.waiting(new_ms, name), b"")
+
+
+def _not_postponed(record: Record) -> Record:
+    return replace(record, look_ms=record.look_ms and min(record.look_ms, to_ms(record.due_s)))
 
 
 def has_same_times(record: Record, cron: str | None, timezone: str | None, due_s: float) -> bool:

@@ -9,14 +9,19 @@ from paxoskv.kv.recipe_keys.queue_keys import (
     CLAIMS,
     COUNTERS,
     DIRECTORY,
+    FREE_KINDS,
     ITEMS,
     NUMBER_DIGITS,
+    SUSPECT,
+    SUSPECTS,
+    TRIED,
+    UNTRIED,
     WAITING,
     is_among_items,
     is_number,
 )
 
-_FOLDERS: Final = tuple(DIRECTORY + folder for folder in (ITEMS, CLAIMS, COUNTERS))
+_FOLDERS: Final = tuple(DIRECTORY + folder for folder in (ITEMS, CLAIMS, COUNTERS, SUSPECTS))
 
 
 class FreeItems:
@@ -29,13 +34,13 @@ class FreeItems:
 
     def __init__(self, stored: Container[bytes]) -> None:
         self._stored = stored
-        self._lists = SortedList(), SortedList()  # The second has the items that have a counter of attempts.
+        self._lists = [SortedList() for _ in FREE_KINDS]
         self.item_count = 0
         self.on_change: Callable[[bytes], None] | None = None
 
-    def between(self, was_tried: bool, start: bytes, end: bytes) -> Iterator[bytes]:
-        """Yield the keys of the free items in an interval, in order."""
-        keys: Iterator[bytes] = self._lists[was_tried].irange(start, end, (True, False))
+    def between(self, kind: int, start: bytes, end: bytes) -> Iterator[bytes]:
+        """Yield the keys of the free items of one of FREE_KINDS in an interval, in order."""
+        keys: Iterator[bytes] = self._lists[kind].irange(start, end, (True, False))
         return keys
 
     def note(self, key: bytes, exists: bool) -> None:
@@ -50,17 +55,21 @@ class FreeItems:
 
     def _place(self, base: bytes, number: bytes, key: bytes, exists: bool) -> None:
         """Put an item into the list that it belongs in, if any. The store may not show the change of `key` yet."""
-        stored, new, tried = self._stored, *self._lists
+        stored, lists = self._stored, self._lists
         item, claim, counter = base + ITEMS + number, base + CLAIMS + number, base + COUNTERS + number
         if key == item:
             self.item_count += 1 if exists else -1
             item = key  # The list then shares the bytes with the store.
         elif key == counter and claim in stored:
             return
-        new.discard(item)  # Even a new item may be listed, because a state is loaded many keys at a time.
-        tried.discard(item)
+        for listed in lists:
+            listed.discard(item)  # Even a new item may be listed, because a state is loaded many keys at a time.
         has_item, has_claim, has_counter = (exists if one == key else one in stored for one in (item, claim, counter))
         if has_item and not has_claim:
-            (tried if has_counter else new).add(item)
+            kind = UNTRIED
+            if has_counter:
+                mark = base + SUSPECTS + number
+                kind = SUSPECT if (exists if mark == key else mark in stored) else TRIED
+            lists[kind].add(item)
         if self.on_change is not None:
             self.on_change(base)

@@ -5,7 +5,7 @@ it is gone or the promise has run out. A promise reserves nothing: the log decid
 forgets all this causes a delay at most, and each node looks only after its own clients.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import chain, islice, takewhile
@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 
 from paxoskv.internal.time_budget import Loop, Timer
 from paxoskv.kv.permissions import READ, WRITE
-from paxoskv.kv.recipe_keys.queue_keys import QueueLayout, end_of
+from paxoskv.kv.recipe_keys.queue_keys import SUSPECT, TRIED, UNTRIED, QueueLayout, end_of
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.node.request_types import Caller
@@ -42,6 +42,7 @@ class _Waiter(NamedTuple):
 
     room: int
     offset_ms: float
+    takes_suspect: bool
 
 
 @dataclass(slots=True)
@@ -69,10 +70,12 @@ class QueueWaiters:
     def __bool__(self) -> bool:
         return bool(self._lines)
 
-    def ask(self, connection: Connection, ticket: int, base: bytes, room: int, now_ms: int) -> bool:
+    def ask(
+        self, connection: Connection, ticket: int, base: bytes, room: int, now_ms: int, takes_suspect: bool
+    ) -> bool:
         """Return whether a queue has anything ready. If not, a consumer with room waits, or keeps its place."""
         keys = QueueLayout(base)
-        is_ready = next(self._ready(keys, now_ms), None) is not None
+        is_ready = next(self._ready(keys, now_ms, takes_suspect, ()), None) is not None
         waits = bool(room) and not is_ready
         if not waits or self._tickets.get(connection, {}).get(ticket) != base:
             self._leave(connection, ticket)
@@ -81,7 +84,7 @@ class QueueWaiters:
             self._tickets.setdefault(connection, {})[ticket] = base
             self._count += 1
         line = self._lines.setdefault(base, _Line(keys))
-        line.waiters[connection, ticket] = _Waiter(room, now_ms - self._clock() * 1000)
+        line.waiters[connection, ticket] = _Waiter(room, now_ms - self._clock() * 1000, takes_suspect)
         self._machine.store.recipes.free_items.on_change = self._on_change  # The store may have been replaced.
         self._serve(line)
         return False
@@ -124,12 +127,12 @@ class QueueWaiters:
 
     def _next_to_wake(self, line: _Line, now_s: float) -> tuple[_Ticket, list[bytes]] | None:
         """Return the first consumer for which anything is ready by its own clock, and what to promise it."""
-        has_item = any(key not in line.promised for key in self._free(line.keys))
+        has_item = any(self._free(line.keys, True, line.promised))
         if (due_ms := 0 if has_item else self._next_due_ms(line)) is None:
             return None
         for ticket, waiter in line.waiters.items():
             if (now_ms := max(now_s * 1000 + waiter.offset_ms, 0)) >= due_ms:
-                ready = (key for key in self._ready(line.keys, now_ms) if key not in line.promised)
+                ready = self._ready(line.keys, now_ms, waiter.takes_suspect, line.promised)
                 if keys := list(islice(ready, waiter.room)):
                     return ticket, keys
         return None
@@ -167,15 +170,23 @@ class QueueWaiters:
         number, stored = line.keys.number_of(key), self._machine.store.stored
         return stored(key) is not None and (number is None or stored(line.keys.claim(number)) is None)
 
-    def _free(self, keys: QueueLayout) -> Iterator[bytes]:
+    def _free(self, keys: QueueLayout, takes_suspect: bool, promised: Container[bytes]) -> Iterator[bytes]:
+        """Yield the free items that are not promised. A consumer takes at most one suspect."""
         index = self._machine.store.recipes.free_items
-        return chain(*(index.between(was_tried, keys.items, end_of(keys.items)) for was_tried in (True, False)))
+
+        def of(kind: int) -> Iterator[bytes]:
+            return (key for key in index.between(kind, keys.items, end_of(keys.items)) if key not in promised)
+
+        return chain(islice(of(SUSPECT), takes_suspect), of(TRIED), of(UNTRIED))
 
     def _waiting(self, keys: QueueLayout) -> Iterator[bytes]:
         return self._machine.store.stored_keys(keys.all_waiting, end_of(keys.all_waiting))
 
-    def _ready(self, keys: QueueLayout, now_ms: float) -> Iterator[bytes]:
-        return chain(self._free(keys), takewhile(lambda key: keys.split_waiting(key)[0] <= now_ms, self._waiting(keys)))
+    def _ready(
+        self, keys: QueueLayout, now_ms: float, takes_suspect: bool, promised: Container[bytes]
+    ) -> Iterator[bytes]:
+        due = takewhile(lambda key: keys.split_waiting(key)[0] <= now_ms, self._waiting(keys))
+        return chain(self._free(keys, takes_suspect, promised), (key for key in due if key not in promised))
 
     def _next_due_ms(self, line: _Line) -> int | None:
         """Return the time of the first waiting key that is not promised."""

@@ -14,7 +14,7 @@ from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.key_records import CREATED, LEASE, MODIFIED, header, is_deadline
 from paxoskv.kv.recipe_keys import queue_reports
-from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, MARK, QueueLayout, end_of
+from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, FREE_KINDS, MARK, QueueLayout, end_of
 from paxoskv.kv.recipe_keys.queue_reports import QueueReport, Trouble
 from paxoskv.kv.state.store import Store
 from paxoskv.kv.state_machine import Machine
@@ -113,7 +113,7 @@ def _count_claims(view: View, keys: QueueLayout) -> Steps[tuple[int, int]]:
 
 def _first_ready(store: Store, keys: QueueLayout) -> int | None:
     """Return the revision that has created the first item without a claim."""
-    lanes = (store.recipes.free_items.between(tried, keys.items, prefix_end(keys.items)) for tried in (False, True))
+    lanes = (store.recipes.free_items.between(kind, keys.items, prefix_end(keys.items)) for kind in FREE_KINDS)
     first = min(filter(None, (next(lane, None) for lane in lanes)), default=None)
     return None if first is None or (item := store.packed(first)) is None else int(header(item)[CREATED])
 

@@ -21,17 +21,17 @@ from paxoskv.errors import Compacted, QuotaExceeded, TooLarge, Unavailable
 from paxoskv.kv.command_schema import Exchange, QueueOperation
 from paxoskv.kv.key_records import DEADLINE, Record
 from paxoskv.kv.limits import KvLimits
-from paxoskv.kv.operations import NUMBER_MAX
+from paxoskv.kv.operations import NO_SUSPECT, NUMBER_MAX
 from paxoskv.kv.queues import rules
 from paxoskv.kv.queues.keys import QueueKeys
-from paxoskv.kv.recipe_keys.queue_keys import NUMBER_DIGITS
+from paxoskv.kv.recipe_keys.queue_keys import NUMBER_DIGITS, SUSPECT, TRIED, UNTRIED
 from paxoskv.kv.replies import CLAIM_LOST
 from paxoskv.net import protocol
 from paxoskv.recipes.base import clock_periods
 from paxoskv.recipes.base.leased_key import Txn
 from paxoskv.recipes.base.retry import is_over, until
 
-_PICK_KEYS = 12
+_PICK_KEYS = 14
 """No pick looks at more keys. Looks that only tidy up count too, or they could make a transaction too large."""
 _PICKS_MAX = KvLimits().txn_operations_max // _PICK_KEYS
 """So many picks fit into a transaction by default. A cron key that did not fit would be late by `ttl_s`."""
@@ -68,7 +68,7 @@ async def carry_out(
         copy, sees_due = _Copy(kv, operation.key), bool(collisions % 2)
         result = await copy.decide(operation, sees_due)
         if refusal is not None and not sees_due:
-            copy.leave_turn()
+            copy.keep_to_claims()
         if not copy.writes and isinstance(operation, Exchange) and copy.had_ready(operation.now_ms):
             return (*result[:-1], 1), None  # Others have taken the first ones since they were listed.
         if not copy.writes and not sees_due:
@@ -96,10 +96,10 @@ async def carry_out(
     raise Unavailable(f"not applied: others kept changing {what}. They take turns after `paxoskv upgrade finish`")
 
 
-async def until_ready(kv: Store, base: bytes, now_ms: int, wait_s: float) -> bool:
+async def until_ready(kv: Store, base: bytes, now_ms: int, wait_s: float, takes_suspect: bool) -> bool:
     """Return whether a queue has anything ready. If not, first wait until it may have, for up to `wait_s`."""
     copy, revision = _Copy(kv, base), (await kv.sync()).revision
-    await copy.list_ready()
+    await copy.list_ready(takes_suspect)
     if copy.had_ready(now_ms):
         return True
     if (due_ms := copy.first_due_ms()) is not None and now_ms:
@@ -124,21 +124,25 @@ class _Copy(QueueKeys):
         self._asked: set[bytes] = set()
         self._asked_max = 0
         self._numbers, self._drawn = range(0), 0
-        self._free: dict[bytes, bool] = {}  # whether each was tried before
+        self._free: dict[bytes, int] = {}  # Each has its one of FREE_KINDS.
         self._waiting: list[bytes] = []
         self._written: dict[bytes, Record | None] = {}
         self.writes: list[tuple[bytes, bytes | None, int, int]] = []
         self._may_move = False
 
-    async def list_ready(self) -> None:
+    async def list_ready(self, takes_suspect: bool) -> None:
         """Read the names of the free items and of the first waiting keys."""
-        claims, counters = await asyncio.gather(self._names(self.claims), self._names(self.counters))
-        claimed, tried = ({self.items + key[-NUMBER_DIGITS:] for key in names} for names in (claims, counters))
+        listed = await asyncio.gather(*map(self._names, (self.claims, self.counters, self.suspects)))
+        claimed, tried, marked = ({self.items + key[-NUMBER_DIGITS:] for key in names} for names in listed)
+        kinds = dict.fromkeys(tried, TRIED) | dict.fromkeys(tried & marked, SUSPECT)
+        barred = claimed if takes_suspect else claimed | (tried & marked)
         most = 2 * _PICKS_MAX
         items, self._waiting = await asyncio.gather(
             self._names(self.items, len(claimed | tried) + most), self._names(self.all_waiting, most)
         )
-        self._free = {key: key in tried for key in items if key not in claimed and self.number_of(key) is not None}
+        self._free = {
+            key: kinds.get(key, UNTRIED) for key in items if key not in barred and self.number_of(key) is not None
+        }
 
     def first_due_ms(self) -> int | None:
         """Return the time of the first waiting key that was listed."""
@@ -153,7 +157,7 @@ class _Copy(QueueKeys):
         if isinstance(operation, Exchange):
             self._may_move = bool(operation.count or operation.periods)
             if operation.count:
-                await self.list_ready()
+                await self.list_ready(not operation.options & NO_SUSPECT)
                 self._waiting *= sees_due
                 self._asked_max = operation.count * _PICK_KEYS
         while True:
@@ -168,9 +172,9 @@ class _Copy(QueueKeys):
             else:
                 return result
 
-    def leave_turn(self) -> None:
-        """Do not record whose turn it was. Only a write of nothing but claims may use all of a full store's reserve."""
-        self.writes = [write for write in self.writes if write[0] != self.turn]
+    def keep_to_claims(self) -> None:
+        """Record no turn and no tally. Only a write of nothing but claims may use all of a full store's reserve."""
+        self.writes = [write for write in self.writes if not write[0].startswith((self.turn, self.tallies))]
 
     async def write(self, send: _Send, then: list[ops.Operation[Any]]) -> TxnResult:
         """Send the decision, which fails if a key has changed since it was read."""
@@ -225,8 +229,8 @@ class _Copy(QueueKeys):
         self._drawn += count
         return self._numbers.start + self._drawn - count if self._drawn <= len(self._numbers) else NUMBER_MAX
 
-    def first_free(self, was_tried: bool, start: bytes) -> bytes | None:
-        lane = (key for key, is_tried in self._free.items() if is_tried == was_tried and key >= start)
+    def first_free(self, kind: int, start: bytes) -> bytes | None:
+        lane = (key for key in self._free if self._kind_of(key) == kind and key >= start)
         if len(self._asked) > self._asked_max:
             return None
         return next((key for key in lane if self.get(key) and not self.get(self.claims + key[-NUMBER_DIGITS:])), None)
@@ -235,6 +239,9 @@ class _Copy(QueueKeys):
         if len(self._asked) > self._asked_max:
             return None
         return next((key for key in self._waiting if self._written.get(key, True)), None)
+
+    def _kind_of(self, item: bytes) -> int:
+        return SUSPECT if self._written.get(self.suspects + item[-NUMBER_DIGITS:]) else self._free[item]
 
     async def _names(self, folder: bytes, limit: int | None = None) -> list[bytes]:
         return [entry.key async for entry in self._kv.scan(folder, limit=limit, keys_only=True)]

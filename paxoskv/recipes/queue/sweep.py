@@ -1,4 +1,4 @@
-"""Deletes the counters, origins, records and reasons whose items have gone, as after a deletion by hand."""
+"""Deletes the origins, records and keys about earlier starts whose items have gone, as after a deletion by hand."""
 
 import asyncio
 from collections.abc import Callable
@@ -44,7 +44,7 @@ class Sweeper:
         while is_due and not must_stop():
             found = [
                 await self._sweep(folder, lambda _, one: [ops.delete(one.key)])
-                for folder in (keys.counters, keys.reasons)
+                for folder in (keys.counters, keys.reasons, keys.suspects, keys.tallies)
             ]
             is_due = await self._sweep(keys.origins, self._of_origin) or any(found)
 

@@ -31,10 +31,10 @@ class Waiting:
         self._what = operations.what
         self._sweeper = Sweeper(self._kv, operations.keys)
 
-    async def until_ready(self, until_s: float | None, room: int = 1) -> bool:
+    async def until_ready(self, until_s: float | None, room: int = 1, takes_suspect: bool = True) -> bool:
         """Return True once an item is free or a key is due, and False if none is at the loop time `until_s`.
 
-        room: how many items the consumer would take.
+        room: how many items the consumer would take. takes_suspect: one of them may be a suspect.
         Raises: PaxoskvError. Once the wait has begun, it outlasts any outage that ends before `until_s`.
         """
         loop, consumers = asyncio.get_running_loop(), internals_for_recipes.consumers(self._kv)
@@ -43,7 +43,7 @@ class Waiting:
             while True:
                 left_s = ASK_AGAIN_S if until_s is None else min(until_s - loop.time(), ASK_AGAIN_S)
                 try:
-                    if await self._look(ticket, 0 if is_last else room, left_s):
+                    if await self._look(ticket, 0 if is_last else room, takes_suspect, left_s):
                         return True
                 except Unavailable, Overloaded:
                     if is_last or not has_begun or internals_for_recipes.why_closed(self._kv):
@@ -58,23 +58,23 @@ class Waiting:
             if consumers.pop(ticket, None) is not None and not internals_for_recipes.why_closed(self._kv):
                 internals_for_recipes.begin_background(self._kv, self._leave(ticket), "leaving a queue's line")
 
-    async def _look(self, ticket: int, room: int, wait_s: float) -> bool:
+    async def _look(self, ticket: int, room: int, takes_suspect: bool, wait_s: float) -> bool:
         """Return whether anything is ready. With room, wait for that for up to `wait_s`, or until a reason to ask."""
         kv, loop = self._kv, asyncio.get_running_loop()
         until_s, now_ms = loop.time() + wait_s, await trusted_now_ms(kv, self._what)
         if await fallback.is_needed(kv):
-            return await fallback.until_ready(kv, self._base, now_ms, max(wait_s, 0) if room else 0)
+            return await fallback.until_ready(kv, self._base, now_ms, max(wait_s, 0) if room else 0, takes_suspect)
         consumers = internals_for_recipes.consumers(kv)
         woken = consumers[ticket] = loop.create_future()
-        if (is_ready := await self._ask(ticket, room, now_ms)) or not room:
+        if (is_ready := await self._ask(ticket, room, now_ms, takes_suspect)) or not room:
             consumers.pop(ticket, None)  # The node has taken it out of the line.
             return is_ready
         await self._sweeper.sweep_if_due(woken.done)
         await asyncio.wait([woken], timeout=max(until_s - loop.time(), 0))
         return woken.done() and woken.result()
 
-    async def _ask(self, ticket: int, room: int, now_ms: int) -> bool:
-        fields = self._kv.whole_key(self._base), ticket, room, now_ms
+    async def _ask(self, ticket: int, room: int, now_ms: int, takes_suspect: bool) -> bool:
+        fields = self._kv.whole_key(self._base), ticket, room, now_ms, int(takes_suspect)
         answer: _Answer = await internals_for_recipes.read(
             self._kv, lambda raw: reply_validation.checked(raw, _Answer), protocol.AWAIT_ITEM, *fields
         )
@@ -83,4 +83,4 @@ class Waiting:
     async def _leave(self, ticket: int) -> None:
         """Leave the line, so that no item waits for this consumer. If this fails, one may wait for a second."""
         with suppress(PaxoskvError, ClientClosed):
-            await self._ask(ticket, 0, 0)
+            await self._ask(ticket, 0, 0, False)

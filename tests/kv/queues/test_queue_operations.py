@@ -44,7 +44,7 @@ def exchange(count=0, lease=0, ends=(), periods=(), now_ms=5000, options=ops.RET
 
 def picked(driver, count, lease=0, **options):
     _, _, _, _, items, _, _ = driver.do(exchange(count, lease, **options))
-    return [value for _, _, value, _, _ in items]
+    return [value for _, _, value, *_ in items]
 
 
 def decoded(operation):
@@ -101,7 +101,7 @@ def test_no_item_is_lost_or_held_twice_and_no_key_has_two_items(seed):
                     held.remove((number, claimed))
                 if outcome == replies.CLAIM_ENDED and how != ops.RETURN:
                     unfinished.discard(number)
-            for number in (number for number, _, _, origin, _ in result[1] if origin is None):
+            for number in (number for number, _, _, origin, *_ in result[1] if origin is None):
                 assert number in unfinished - {number for number, _ in held}
                 if lease:
                     held.add((number, revision))
@@ -158,7 +158,7 @@ def test_keys_that_are_put_during_each_of_their_runs_hold_back_no_other_key(put_
 
     put_now(b"a", put_s)
     for turn in range(6):
-        _, claimed, _, _, [(number, _, name, _, _)], *_ = driver.do(exchange(1, lease, ends, now_ms=5000 + turn))
+        _, claimed, _, _, [(number, _, name, *_)], *_ = driver.do(exchange(1, lease, ends, now_ms=5000 + turn))
         started.append(name)
         ends = [(number, claimed, ops.DONE)]
         if name != b"timed":
@@ -199,10 +199,10 @@ def test_an_end_applies_only_to_its_own_claim():
     lease = driver.grant(600_000)
     driver.do(enqueue(b"v"))
     _, first, *_ = driver.do(exchange(1, lease))
-    _, second, _, outcomes, *_ = driver.do(exchange(1, lease, ends=[(1, first, ops.RETURN, True, 0, b"note")]))
+    _, second, _, outcomes, *_ = driver.do(exchange(1, lease, ends=[(1, first, ops.RETURN, ops.FAILED, 0, b"note")]))
     assert outcomes == (replies.CLAIM_ENDED,)
     assert driver.do(exchange(ends=[(1, first, ops.DONE)]))[3] == (replies.CLAIM_LOST,)
-    assert driver.do(exchange(1, lease, ends=[(1, second, ops.RETURN)]))[4] == ((1, 3, b"v", None, b"note"),)
+    assert driver.do(exchange(1, lease, ends=[(1, second, ops.RETURN)]))[4][0][:5] == (1, 3, b"v", None, b"note")
 
 
 def test_a_refused_exchange_ends_nothing_and_leaves_its_items_free():
@@ -240,13 +240,13 @@ DAMAGED = [
 def test_no_value_in_the_keys_of_a_queue_stops_the_machine_or_the_other_items(value):
     driver = Driver()
     driver.do(enqueue(b"a", b"b"))
-    for key in KEYS.attempts(1), KEYS.origin(1), KEYS.reason(1), KEYS.turn, KEYS.item(2**64 - 1):
+    for key in *KEYS.past(1), KEYS.origin(1), KEYS.turn, KEYS.item(2**64 - 1):
         driver.put(key, value)
     for name in b"k", b"\xff", b"k" * 600:
         driver.put(KEYS.record(name), value)
         driver.put(KEYS.waiting(1000, name), value)
     assert {b"a", b"b"} <= set(picked(driver, 9, driver.grant(600_000)))
-    assert driver.do(schedule(b"k", b"mended"))[0] == driver.do((ops.UNSCHEDULE, BASE, b"k"))[0] == replies.APPLIED
+    assert driver.do(schedule(b"k", b"mended"))[0] == driver.do((ops.UNSCHEDULE, BASE, b"k", 0))[0] == replies.APPLIED
 
 
 @pytest.mark.parametrize("name", [b"", b"z/"])
@@ -255,7 +255,7 @@ def test_a_key_that_looks_like_an_item_of_a_queue_among_the_items_holds_nothing_
     driver.do(enqueue(b"a"))
     driver.put(QueueLayout(KEYS.items + name + b".queue/").item(1), b"stray")
     *_, items, _, has_more = driver.do(exchange(2))
-    assert ([value for _, _, value, _, _ in items], has_more) == ([b"a"], 0)
+    assert ([value for _, _, value, *_ in items], has_more) == ([b"a"], 0)
 
 
 def test_picking_never_passes_waiting_keys_that_have_expired():

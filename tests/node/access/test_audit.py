@@ -61,8 +61,8 @@ def test_a_range_is_named_with_both_of_its_bounds(caplog: pytest.LogCaptureFixtu
     [
         (ops.ENQUEUE, ([b"secret"], 0), "enqueue"),
         (ops.SCHEDULE, (b"key", b"secret", 1.0, True, None, None), "schedule"),
-        (ops.UNSCHEDULE, (b"key",), "unschedule"),
-        (ops.EXCHANGE, ([(1, 1, ops.PARK, True, 0, b"secret")], (), 1, 0, 0, 1000, 0), "exchange"),
+        (ops.UNSCHEDULE, (b"key", 0), "unschedule"),
+        (ops.EXCHANGE, ([(1, 1, ops.PARK, ops.FAILED, 0, b"secret")], (), 1, 0, 0, 1000, 0), "exchange"),
     ],
 )
 @pytest.mark.parametrize("is_nested", [False, True])

@@ -17,9 +17,9 @@ KEYS = QueueLayout(b"a/q/.queue/")
 
 
 class Consumer:
-    def __init__(self, node, room=1, now_ms=0, user="root"):
+    def __init__(self, node, room=1, now_ms=0, user="root", takes_suspect=True):
         self.caller, self.is_woken = Caller("", user), False
-        assert not node.api.queue_waiters.ask(self, 1, KEYS.base, room, now_ms)
+        assert not node.api.queue_waiters.ask(self, 1, KEYS.base, room, now_ms, takes_suspect)
 
     def notify(self, news):
         self.is_woken = True

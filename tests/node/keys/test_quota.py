@@ -183,7 +183,7 @@ def test_items_can_be_removed_from_a_full_store_whose_reserve_is_used_up(leader)
     while is_applied(leader.run(leader.next(ops.put(b"%d/.lock/1" % next(names), b"")))):
         pass
     assert is_over_quota(take(lease=1))
-    assert is_over_quota(take(lease=0, ends=[(1, 1, ops.PARK, True, 0, b"note")]))
+    assert is_over_quota(take(lease=0, ends=[(1, 1, ops.PARK, ops.FAILED, 0, b"note")]))
     assert is_applied(take(lease=0))
     assert leader.machine.store.get(QueueLayout(base).item(1)) is None
 

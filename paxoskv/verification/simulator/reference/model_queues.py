@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Mapping
 
 from paxoskv.kv.queues.keys import QueueKeys
+from paxoskv.kv.recipe_keys.queue_keys import SUSPECT, TRIED, UNTRIED
 from paxoskv.verification.simulator.reference.model_history import Record
 
 
@@ -43,12 +44,14 @@ class ModelQueue(QueueKeys):
     def draw(self, count: int) -> int:
         return self._draw(self.last, count)
 
-    def first_free(self, was_tried: bool, start: bytes) -> bytes | None:
+    def first_free(self, kind: int, start: bytes) -> bytes | None:
         stored = {**self._overdue, **self._keys}
         for key in sorted(stored):
             number = key.removeprefix(self.items)
             is_item = key >= start and key.startswith(self.items) and re.fullmatch(rb"[0-9a-f]{16}", number)
-            if is_item and self.claims + number not in stored and (self.counters + number in stored) == was_tried:
+            tried = SUSPECT if self.suspects + number in stored else TRIED
+            its_kind = tried if self.counters + number in stored else UNTRIED
+            if is_item and self.claims + number not in stored and its_kind == kind:
                 return key
         return None
 

@@ -19,7 +19,7 @@ async def enqueue(context: CallContext) -> None:
     choices = (
         (raw.ENQUEUE, _QUEUE, (context.value(),), 0),
         (raw.SCHEDULE, _QUEUE, name, context.value(), due_s, rng.random() < 0.5, None, None),
-        (raw.UNSCHEDULE, _QUEUE, name),
+        (raw.UNSCHEDULE, _QUEUE, name, 0),
     )
     await _write(context, raw.TXN, rng.choice(choices))
 
@@ -28,13 +28,15 @@ async def work(context: CallContext) -> None:
     """Claim items under a new lease. Then end their claims, or leave that to the lease."""
     rng = context.rng
     lease = (1 << 53) + rng.getrandbits(48)
-    claiming = raw.EXCHANGE, _QUEUE, (), (), 2, lease, int(_NOW_S * 1000), 300, rng.randrange(2)
+    claiming = raw.EXCHANGE, _QUEUE, (), (), 2, lease, int(_NOW_S * 1000), 300, rng.randrange(4)
     if not (reply := await _write(context, commands.ACQUIRE, claiming, lease, 1000, (b"host", 1, 0), b"")):
         return
     _, revision, _, _, ((_, items, _, _), _) = reply
     hows = (raw.DONE, 0), (raw.DONE, 0), (raw.RETURN, 0), (raw.RETURN, 200)
     ends = tuple(
-        (item[0], revision, how, True, delay_ms, b"") for item in items for how, delay_ms in [rng.choice(hows)]
+        (item[0], revision, how, rng.randrange(5), delay_ms, b"", rng.random() < 0.5)
+        for item in items
+        for how, delay_ms in [rng.choice(hows)]
     )
     if ends and rng.random() < 0.8:
         reply = await _write(context, raw.TXN, (raw.EXCHANGE, _QUEUE, ends, (), 1, 0, int(_NOW_S * 1000), 300, 0))
