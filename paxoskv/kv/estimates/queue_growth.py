@@ -10,6 +10,7 @@ from paxoskv.kv.command_schema import (
     QueueOperation,
     Schedule,
     Txn,
+    Unschedule,
     queue_operations_in,
 )
 from paxoskv.kv.key_records import HEADER_BYTES
@@ -59,6 +60,8 @@ def most_bytes(operation: QueueOperation, known_record: Callable[[bytes], Record
             return 4 * key_bytes + 2 * (len(name) + len(value) + _FIELDS_BYTES) + len(times)
         case Exchange():
             return _of_exchange(operation, key_bytes, known_record)
+        case Unschedule(spared=spared) if spared:
+            return _FIELDS_BYTES  # The origin of the item gets a flag.
         case _:
             return 0
 

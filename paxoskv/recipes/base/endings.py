@@ -53,8 +53,12 @@ def outcome_of(ending: Ending, told: BaseException | None) -> Outcome:
 
 
 def failure_of(error: BaseException) -> str:
-    """Describe the error of a run."""
-    return f"{type(error).__name__}: {_text_of(error)}".removesuffix(": ")
+    """Describe the error of a run. An exception group says nothing by itself, so its first leaf is named too."""
+    text = f"{type(error).__name__}: {_text_of(error)}".removesuffix(": ")
+    leaf = error
+    while isinstance(leaf, BaseExceptionGroup):
+        leaf = leaf.exceptions[0]
+    return text if leaf is error else f"{failure_of(leaf)}, in {text}"
 
 
 def _text_of(given: object) -> str:

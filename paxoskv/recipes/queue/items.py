@@ -13,11 +13,32 @@ from paxoskv.client.arguments import to_int, to_seconds
 from paxoskv.client.lease_arguments import attachment
 from paxoskv.client.ops import Compare
 from paxoskv.errors import BadRequest
+from paxoskv.kv.command_schema import End
+from paxoskv.kv.operations import DONE
 from paxoskv.kv.queues.records import Origin, to_ms
+from paxoskv.kv.queues.tallies import Tally
 from paxoskv.recipes.base.retry import BACKOFF_S_MAX
 from paxoskv.recipes.queue.operations import Writes
 
 _FIRST_BACKOFF_S = 1.0
+
+
+class Taken(NamedTuple):
+    """An item that the store has handed out. attempts: its starts, including this one. tally: of the earlier ones.
+
+    claimed: the revision of its claim, or 0 if it was removed. origin: None unless it was put with a key or a time.
+    """
+
+    number: int
+    value: bytes
+    attempts: int
+    claimed: int
+    origin: Origin | None
+    tally: Tally
+
+    def done(self) -> End:
+        """Return the end that removes the item. `verdicts` has the other ends."""
+        return End(self.number, self.claimed, DONE)
 
 
 class _Pair(NamedTuple):

@@ -15,6 +15,7 @@ from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queues.keys import RESTORED_REVISION_MIN
 from paxoskv.kv.queues.records import Origin, decode
+from paxoskv.kv.queues.tallies import Tally
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from paxoskv.kv.state_machine import Machine
 from paxoskv.kv.validation import admit, decode_command
@@ -344,3 +345,19 @@ def test_the_result_of_an_item_needs_no_room_if_the_item_is_sure_to_go():
     sure, unsure = (decoded(ops.txn(compares, steps)) for compares in ([is_claimed], []))
     estimates = [GrowthEstimator(driver.machine.store, driver.machine.rights).of(one) for one in (sure, unsure)]
     assert estimates[0] == 0 < 2000 < estimates[1]
+
+
+def test_a_cron_item_that_gives_way_is_parked_at_the_next_time_in_place_of_the_last_one():
+    driver = Driver()
+    lease = driver.grant(600_000)
+    driver.do(schedule(b"k", cron="c"))
+    for due_s in 1.0, 2.0, 3.0:
+        period = b"k", "c", None, due_s, due_s, due_s + 1
+        _, claimed, _, _, [(number, *_)], *_ = driver.do(exchange(0, lease, periods=[period]))
+        ends = [(number, claimed, ops.RETURN, ops.FAILED, 60_000, b"why", True)]
+        driver.do(exchange(1, lease, ends, now_ms=int(due_s * 1000)))
+        assert KEYS.item(number) in dict(driver.items())
+        assert [name for name, _ in driver.do(exchange(1, lease))[5]] == [b"k"]
+    stored = {key: record[0] for key, record in driver.items()}
+    assert [key for key in stored if key.startswith(KEYS.all_parked)] == [KEYS.parked(number) + b"1"]
+    assert (decode(stored[KEYS.tally(number)], Tally).earlier, stored[KEYS.reason(number)]) == (2, b"why")
