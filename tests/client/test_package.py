@@ -17,11 +17,12 @@ pytestmark = pytest.mark.core
 PROJECT = tomllib.loads(Path(__file__).parents[2].joinpath("pyproject.toml").read_text(encoding="utf-8"))
 
 
-def test_every_public_error_but_that_of_a_closed_client_has_the_common_base() -> None:
+def test_every_public_error_but_that_of_a_closed_client_and_the_programs_own_has_the_common_base() -> None:
     exported = [getattr(paxoskv, name) for name in paxoskv.__all__]
     errors = [thing for thing in exported if isinstance(thing, type) and issubclass(thing, Exception)]
-    assert len(errors) == 40
-    assert [error for error in errors if not issubclass(error, paxoskv.PaxoskvError)] == [paxoskv.ClientClosed]
+    assert len(errors) == 42
+    others = [error for error in errors if not issubclass(error, paxoskv.PaxoskvError)]
+    assert others == [paxoskv.ClientClosed, paxoskv.Park, paxoskv.Retry]
 
 
 def test_everything_exported_exists() -> None:
