@@ -9,4 +9,6 @@ Where to start reading: `queue`, then `items` (what a consumer receives).
 - Taking: `waiting` waits until something is ready, `claims` claims it, and `removal` removes it. `clock_check`
   notices a wrong date, and `sweep` deletes what is left over.
 - `worker` claims items for as long as a program runs, and `run` calls the work for one of them.
+
+`verdicts` decides what becomes of an item that is not done.
 """
