@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from abc import ABC, abstractmethod
+from bisect import bisect_left
 from datetime import UTC, datetime, timedelta, tzinfo
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
@@ -147,11 +148,16 @@ class Cron(Schedule):
 
     def _search(self, reading: datetime, time_s: float, *, backward: bool) -> float:
         """Return the first time after `time_s`, or the last one up to it, from a reading of the clock on."""
-        for match in CronSim(self._expression, reading, reverse=backward):
-            if found := [due_s for due_s in self._due_times(match) if (due_s <= time_s) == backward]:
+        matches = CronSim(self._expression, reading, reverse=backward)
+        while (match := next(matches, None)) is not None:
+            due_times = self._due_times(match)
+            if found := [due_s for due_s in due_times if (due_s <= time_s) == backward]:
                 return max(found) if backward else min(found)
             if abs(match.year - reading.year) > _YEARS_MAX:
                 break
+            if not due_times:  # Trying each further second of this gap would take seconds over all the years.
+                first, last = _gap_around(match, self.zone)
+                matches = CronSim(self._expression, first if backward else last, reverse=backward)
         raise BadRequest(f"summer time in {self.zone} skips all times of {shown(self._expression)}: give another hour")
 
     def _due_times(self, reading: datetime) -> list[float]:
@@ -166,6 +172,19 @@ def _times_of(reading: datetime, zone: tzinfo) -> list[float]:
     """Return when the clocks of a zone have this reading: never if they skip it, and twice if they repeat it."""
     times_s = {reading.replace(tzinfo=zone, fold=fold).timestamp() for fold in (0, 1)}
     return [time_s for time_s in times_s if datetime.fromtimestamp(time_s, zone).replace(tzinfo=None) == reading]
+
+
+def _gap_around(skipped: datetime, zone: tzinfo) -> tuple[datetime, datetime]:
+    """Return the first and the last reading that the clocks of a zone skip together with this one."""
+
+    def edge(direction: int) -> datetime:
+        def is_read(seconds: int) -> bool:
+            return bool(_times_of(skipped + timedelta(seconds=direction * seconds), zone))
+
+        # No zone has ever skipped more than a day.
+        return skipped + timedelta(seconds=direction * (bisect_left(range(_DAY_S + 1), True, key=is_read) - 1))
+
+    return edge(-1), edge(1)
 
 
 def _refuse_long_steps(expression: str, interval_advice: str) -> None:
@@ -214,7 +233,4 @@ def to_zone(given: str | tzinfo) -> tzinfo:
     try:
         return UTC if name == "UTC" else ZoneInfo(name)
     except LookupError, ValueError, OSError, ImportError, RecursionError:  # It imports each part of the name.
-        raise BadRequest(
-            f"there is no time zone {shown(name)}: give a name such as 'Europe/Berlin'. If this machine has no zones,"
-            " install the package tzdata"
-        ) from None
+        raise BadRequest(f"there is no time zone {shown(name)}: give a name such as 'Europe/Berlin'") from None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from types import SimpleNamespace
-from zoneinfo import ZoneInfo, available_timezones
+from zoneinfo import ZoneInfo, available_timezones, reset_tzpath
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -13,6 +13,7 @@ from hypothesis import given, settings, strategies as st
 import paxoskv
 from paxoskv import BadRequest
 from paxoskv.kv.recipe_keys.job_runs import parse_run
+from paxoskv.recipes.base import schedules
 from paxoskv.recipes.base.schedules import to_schedule
 
 CHANGES = {
@@ -241,3 +242,28 @@ def test_a_clock_that_is_set_back_over_midnight_does_not_return_to_the_day_befor
     """At 00:01 on that day, it was 23:01 again."""
     period = to_schedule(86400, None, "America/St_Johns").at(time_s := midnight_s("2006-10-29") + 3 * 3600)
     assert period.start_s <= time_s < period.end_s
+
+
+def test_the_refusal_of_a_skipped_hour_does_not_try_each_of_its_seconds(monkeypatch):
+    readings, times_of = [], schedules._times_of
+    monkeypatch.setattr(schedules, "_times_of", lambda *given: readings.append(given) or times_of(*given))
+    with pytest.raises(BadRequest, match="skips all times"):
+        to_schedule(None, "* * 2 * 3 0L", "Europe/Berlin")
+    assert len(readings) < 2 * 3600, "it has tried more than two of a hundred years second by second"
+
+
+def test_the_times_beside_a_skipped_hour_are_neighbours():
+    schedule = to_schedule(None, "* * * * * *", "Europe/Berlin")
+    change_s = datetime(2027, 3, 28, 1, tzinfo=UTC).timestamp()
+    assert schedule.at(change_s - 0.5)[1:] == (change_s - 1, change_s)
+    assert to_schedule(None, "59 * * * * *", "Europe/Berlin").at(change_s)[1:] == (change_s - 1, change_s + 59)
+
+
+@pytest.mark.parametrize("name", ["Asia/Calcutta", "Europe/Kiev", "America/Buenos_Aires"])
+def test_the_zones_that_browsers_report_need_no_files_of_the_system(name):
+    reset_tzpath([])
+    ZoneInfo.clear_cache(only_keys=[name])
+    try:
+        assert str(to_schedule(None, "@daily", name).zone) == name
+    finally:
+        reset_tzpath()
