@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from itertools import batched
 
@@ -57,6 +58,7 @@ class Queue(Part[aio.Queue]):
             backoff=backoff,
         )
         super().__init__(queue, kv)
+        self._starts_in_workers = False
 
     put = blocking(aio.Queue.put)
     putting = blocking(aio.Queue.putting)
@@ -103,13 +105,13 @@ class Queue(Part[aio.Queue]):
         real_thread: under gevent and eventlet, each item gets a real thread instead of a greenlet.
         """
         check_item_work(work, after_run, is_blocking=True)
-        loop, call = self._running(), self._call_of(work, after_run, real_thread)
-        hooks.before_pools_close(on_main_thread_end)  # This imports modules, which the loop must not do.
-        kept = Kept(loop, stop_timeout_s, self._client_link(), real_thread)
+        item_work = ItemWork(self._call_of(work, after_run, real_thread), limit, time_limit_s, stop_timeout_s)
+        kept = self._kept(stop_timeout_s, real_thread)
+        loop = kept.loop
         started: list[Worker] = []  # An interrupt can come between the start and its answer.
         try:
             with suppress(KeyboardInterrupt):
-                loop.call(self._start(ItemWork(call, limit, time_limit_s, stop_timeout_s), kept, started))
+                loop.call(self._start_in_foreground(item_work, kept, started))
                 with hooks.on_sigterm(partial(loop._loop.call_soon_threadsafe, started[0].begin_stop)):
                     loop.call(started[0].stopping.wait())
         finally:
@@ -119,11 +121,43 @@ class Queue(Part[aio.Queue]):
         for worker in started:
             worker.check()
 
-    def stop(self, timeout_s: float | None = None) -> bool:
-        """End `run_forever`, now and for later calls. Wait until its work has ended and is recorded, and say if it has.
+    def start(
+        self,
+        work: Callable[[Item], object],
+        *,
+        limit: int = 1,
+        time_limit_s: float | None = None,
+        stop_timeout_s: float = STOP_S,
+        after_run: Work | None = None,
+        real_thread: bool = False,
+    ) -> None:
+        """Run the worker of `run_forever` in the background, until `stop`, the client's end or an orderly exit.
 
+        This installs no signal handler, and does nothing if it has started with this work. A forked child runs no
+        items until it calls `start`. In uWSGI's master, each of uWSGI's workers runs them.
+        """
+        check_item_work(work, after_run, is_blocking=True)
+        checked = ItemWork(self._call_of(work, after_run, real_thread), limit, time_limit_s, stop_timeout_s)
+
+        def start_here() -> None:
+            # Whether runs get threads or greenlets depends on the process that starts them.
+            item_work = replace(checked, call=self._call_of(work, after_run, real_thread))
+            kept = self._kept(stop_timeout_s, real_thread)
+            kept.loop.call(self._start_in_background(work, item_work, kept))
+
+        if hooks.is_before_uwsgi_forks():
+            self._starts_in_workers = True
+            hooks.in_uwsgi_workers(lambda: start_here() if self._starts_in_workers else None)
+        else:
+            start_here()
+
+    def stop(self, timeout_s: float | None = None) -> bool:
+        """End the workers. Wait until their work has ended and is recorded, and say if it has.
+
+        Later calls of `run_forever` return at once, but `start` begins anew.
         timeout_s: by default `stop_timeout_s`. Work that still runs then is told to stop, and its item returns.
         """
+        self._starts_in_workers = False
         if deferred(staying_awake()(partial(self.stop, timeout_s))):  # The exit waits for a deferred call.
             return False
         self._aio._is_stopped = True
@@ -142,10 +176,24 @@ class Queue(Part[aio.Queue]):
             queue._kv, queue._what, followed_by(partial(attempt, item, running), after_run), start
         )
 
-    async def _start(self, work: ItemWork, kept: Kept, started: list[Worker]) -> None:
-        started.append(worker := self._aio._start_worker(work))
-        stop_at_exit(worker, kept)
-        worker.task.add_done_callback(lambda _: KEPT.pop(worker))
+    def _kept(self, stop_timeout_s: float, real_thread: bool) -> Kept:
+        loop = self._running()
+        hooks.before_pools_close(on_main_thread_end)  # This imports modules, which the loop must not do.
+        return Kept(loop, stop_timeout_s, self._client_link(), real_thread)
+
+    async def _start_in_foreground(self, item_work: ItemWork, kept: Kept, started: list[Worker]) -> None:
+        started.append(worker := self._aio._start_worker(item_work))
+        _keep_until_ended(worker, kept)
+
+    async def _start_in_background(self, work: object, item_work: ItemWork, kept: Kept) -> None:
+        if worker := self._aio._background.start(work, partial(self._aio._new_worker, item_work)):
+            _keep_until_ended(worker, kept)
+
+
+def _keep_until_ended(worker: Worker, kept: Kept) -> None:
+    """Let the exit stop a worker. Its work refers to the client, which is therefore not collected meanwhile."""
+    stop_at_exit(worker, kept)
+    worker.task.add_done_callback(lambda _: KEPT.pop(worker))
 
 
 class Claim(Bound[aio.Claim]):

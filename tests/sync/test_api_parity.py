@@ -74,7 +74,7 @@ def test_blocking_classes_have_the_methods_and_arguments_of_the_asyncio_ones(nam
                 # Blocking work has the caller's thread.
                 expected.remove(("in_thread", inspect.Parameter.KEYWORD_ONLY, True, "bool"))
             found = parameters(getattr(ours, attribute))
-            if call is aio.Queue.run_forever:  # only blocking work may get a greenlet
+            if call in (aio.Queue.run_forever, aio.Queue.start):  # only blocking work may get a greenlet
                 assert found.pop()[0] == "real_thread"
             assert found == expected, attribute
             assert not inspect.iscoroutinefunction(getattr(ours, attribute))

@@ -24,6 +24,12 @@ def work(item):
     item.then.append(paxoskv.ops.incr("done"))
 """
 THREAD = "threading.Thread(target=queue.run_forever, args=[work], daemon=True).start(); begun.wait()"
+START = "queue.start(work); begun.wait(); assert not paxoskv.client_process.hooks._AWAITING_SIGTERM"
+CHILD = f"""
+other.start(print)
+if os.fork(): os.wait()
+else: other.start(id); {START}
+"""
 SIGTERM = "act = lambda: os.kill(os.getpid(), signal.SIGTERM)\n"
 TOGETHER = """
 async def main():
@@ -50,6 +56,10 @@ ENDS = {
     "a handler that exits": SIGTERM + "signal.signal(15, lambda *_: sys.exit()); queue.run_forever(work)",
     "work that stops": "act = queue.stop; queue.run_forever(work)",
     "the exit": THREAD,
+    "the exit after start": START,
+    "a stop after start": f"{START}; assert queue.stop()",
+    "a handler that exits after start": f"signal.signal(15, lambda *_: sys.exit()); {START}; signal.raise_signal(15)",
+    "a child that starts": CHILD,
     "the client's block": f"with kv: {THREAD}",
     "a child that stops": f"{THREAD}\nif os.fork(): os.wait()\nelse: assert queue.stop(1); os._exit(0)",
 }

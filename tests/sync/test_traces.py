@@ -225,6 +225,36 @@ def test_a_schedule_makes_a_span_for_each_attempt_and_no_other(traced, traces, b
     assert traces.tree() == [("put", "job.attempt"), ("job.attempt", None)]
 
 
+def test_each_attempt_at_an_item_is_the_parent_of_the_calls_in_its_work(kv, traced, traces):
+    queue = sync.Queue(traced, "q", max_attempts=1)
+
+    def work(item):
+        if item.value == b"bad":
+            raise KeyError
+        traced.put("k", "v")
+        queue.stop()
+
+    sync.Queue(kv, "q").put_all(["bad", "good"])
+    queue.run_forever(work)
+    assert traces.tree() == [("queue.attempt", None), ("put", "queue.attempt"), ("queue.attempt", None)]
+    assert [span.attributes.get("error.type") for span in traces.spans] == ["KeyError", None, None]
+
+
+async def test_an_attempt_of_an_asyncio_worker_has_a_span_too(node, kv, traces):
+    async def work(item):
+        if item.value == b"bad":
+            raise KeyError
+        await traced.put("k", "v")
+        await queue.stop()
+
+    sync.Queue(kv, "q").put_all(["bad", "good"])
+    async with paxoskv.connect(node.endpoint, timeout_s=60, tracer_provider=traces.provider) as traced:
+        queue = paxoskv.Queue(traced, "q", max_attempts=1)
+        await queue.run_forever(work)
+    assert traces.tree() == [("queue.attempt", None), ("put", "queue.attempt"), ("queue.attempt", None)]
+    assert [span.attributes.get("error.type") for span in traces.spans] == ["KeyError", None, None]
+
+
 def test_a_block_of_a_job_that_never_asks_still_raises(traced, traces):
     with pytest.raises(RuntimeError, match="never called `is_done`"), sync.PeriodicJob(traced, "j", PERIOD_S):
         pass

@@ -1,12 +1,11 @@
 """The scheduled jobs. Every web worker keeps the schedules, and one of them runs each job."""
 
-from django import db
 from django.core.management import call_command
 
 import paxoskv
 from shop.store import config, kv
 
-jobs = paxoskv.sync.Scheduler(kv, after_run=db.connections.close_all)
+jobs = paxoskv.sync.Scheduler(kv)
 
 
 @jobs.job("nightly", cron="30 3 * * *", timezone="Europe/Berlin")

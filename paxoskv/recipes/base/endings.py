@@ -1,4 +1,4 @@
-"""What each ending of a user's function means, for jobs, `lead` and a queue's worker. docs/work.md has the table."""
+"""What each ending of a user's function means, for jobs, `lead` and a queue's worker. docs/jobs.md has the table."""
 
 import asyncio
 from typing import NamedTuple

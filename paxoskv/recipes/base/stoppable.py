@@ -37,6 +37,11 @@ class Stoppable(ABC):
         self._thread: threading.Thread | None = None  # for which `run` was called
 
     @property
+    def is_running(self) -> bool:
+        """Whether it may begin further runs in this process."""
+        return self._pid == os.getpid() and not self.stopping.is_set()
+
+    @property
     @abstractmethod
     def is_busy(self) -> bool:
         """Whether work is running, or its outcome is being recorded. Any thread may ask."""
