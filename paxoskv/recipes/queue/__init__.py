@@ -8,7 +8,8 @@ Where to start reading: `queue`, then `items` (what a consumer receives).
 - Putting: `batches` puts many values, and `schedules` those with a key or a time.
 - Taking: `waiting` waits until something is ready, `claims` claims it, and `removal` removes it. `clock_check`
   notices a wrong date, and `sweep` deletes what is left over.
-- `worker` claims items for as long as a program runs, and `run` calls the work for one of them.
+- `worker` claims items for as long as a program runs, and `run` calls the work for one of them. `background`
+  keeps a worker for which no caller waits.
 
 `verdicts` decides what becomes of an item that is not done.
 """
