@@ -39,7 +39,7 @@ from paxoskv.kv.replies import (
 )
 from paxoskv.kv.snapshots import past_digests
 from paxoskv.kv.state.machine_state import MachineState
-from paxoskv.kv.state.store import EXPIRY_KEYS_MAX
+from paxoskv.kv.state.store import BULK_MIN, EXPIRY_KEYS_MAX
 from paxoskv.kv.validation import Decoded, read
 
 MARK_SLOTS = 256
@@ -47,8 +47,6 @@ MARK_SLOTS = 256
 MARK_MS = 250
 """So is that of each slot in which log time passes a multiple of this: slots with large values are few."""
 MARKS_MAX = 64
-BULK_MIN = 3
-"""Fewer puts than this are faster one by one."""
 
 SESSION, LEASE = Permissions.SESSION, Permissions.LEASE
 
@@ -133,6 +131,7 @@ class Machine(MachineState):
         slot = self.applied_slot
         if value:  # `batch_slot` is the last slot that held a batch. An empty value is a no-op and does not count.
             self.batch_slot = slot
+        self._store.recipes.free_items.settle()
         # The history is kept in segments. When the newest one is full, old ones may be dropped to limit its memory.
         has_filled_segment = self._store.history.settle(self.now_ms)
         if has_filled_segment:

@@ -71,7 +71,7 @@ def observed(seed, batches=batches):
         yield machine.apply(slot, commands.encode_batch(slot % 2, batch)), machine.digest(), store.walk(99, 9999)
         store.end_walk()
         yield store.size_bytes, machine.changed_bytes, store.next_deadline_ms, list(store.leased(1))
-        yield list(store.keys_between(b"", b"")), list(store.history._tombstones)
+        yield list(store.keys_between(b"", b"")), list(store.history._tombstone_order)
         yield list(store.history.walk(machine.compacted_revision + 1, machine.revision))
         yield list(sessions_of(machine._sessions)), machine.reply_bytes
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from itertools import chain, product
 
 from paxoskv.kv.command_schema import Put
@@ -10,7 +11,7 @@ from paxoskv.kv.limits import BULK_KEYS_MAX, STORE_PASSES_MAX, KvLimits
 from paxoskv.kv.replies import LEASE_NOT_FOUND, REPLY_TOO_LARGE, TOO_MANY_KEYS, TOO_MANY_LEASE_KEYS, Refused
 from paxoskv.kv.state.bulk_event_columns import Removed
 from paxoskv.kv.state.leases import Leases
-from paxoskv.kv.state.store import Store
+from paxoskv.kv.state.store import BULK_MIN, Store
 
 Found = tuple[bytes, Record]
 
@@ -99,6 +100,20 @@ class StoreChange:
         """Set `key` to `value`. lease: the key's current lease or a DEADLINE, neither of which needs a check."""
         self._priors.setdefault(key, self.store.write(key, value, lease))
 
+    def put_each(self, keys: Sequence[bytes], values: Sequence[bytes], lease: int) -> None:
+        """Like `put` for each of some sorted keys. New keys are created together, unless a lease limits them."""
+        if len(keys) < BULK_MIN or any(map(self.store.stored, keys)) or (lease and not self.are_lifted):
+            for key, value in zip(keys, values, strict=True):
+                if lease:
+                    self._check_lease(lease, key)
+                self.write(key, value, lease)
+            return
+        if lease:
+            self._check_lease(lease, keys[0])
+        self.store.create_all(keys, values, lease)
+        for key in keys:
+            self._priors.setdefault(key, None)
+
     def delete(self, key: bytes) -> bool:
         """Remove `key`; return whether it was there."""
         prior = self.store.replace(key, None)
@@ -106,8 +121,13 @@ class StoreChange:
             self._priors.setdefault(key, prior)
         return prior is not None
 
+    def delete_each(self, keys: list[bytes]) -> None:
+        """Like `delete` for each of some sorted keys that exist. Other keys may lie between them."""
+        for key, prior in zip(keys, self.store.remove(keys).records, strict=True):
+            self._priors.setdefault(key, prior)
+
     def delete_all(self, keys: list[bytes]) -> None:
-        """Remove sorted keys that exist."""
+        """Remove the sorted keys of an interval."""
         if keys:
             self._removed.append(self.store.remove(keys))
 

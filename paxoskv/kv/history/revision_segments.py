@@ -10,7 +10,7 @@ from operator import itemgetter
 from struct import pack
 from typing import Any
 
-from paxoskv.kv.history.deleted_ranges import Deletions, Span, spans_of
+from paxoskv.kv.history.deleted_ranges import Deletions, PlainSpan, spans_of
 from paxoskv.kv.limits import BULK_KEYS_MAX
 from paxoskv.kv.state.bulk_event_columns import BulkEvents, KeptEvent
 
@@ -39,7 +39,7 @@ class Segment:
         """The size of the keys, counted once per event, and of the previous records."""
         self.deleted: list[tuple[bytes, int]] = []
         """The key and revision of each deletion, except in large revisions."""
-        self.large: list[Span] = []
+        self.large: list[PlainSpan] = []
         """The deletions of the large revisions."""
         self.indexed = 0
         """How many of its revisions are in the `KeyIndex`."""
@@ -68,12 +68,12 @@ class Segment:
         entry = self.entries[at : at + 3]
         return ((entry[0], entry[1], entry[2]),) if type(entry[0]) is bytes else entry[0]
 
-    def spans_up_to(self, last: int) -> list[Span]:
+    def spans_up_to(self, last: int) -> list[PlainSpan]:
         """Return spans that cover its deletions up to a revision."""
         spans = list(self.large)
         for revision, deleted in groupby(self.deleted, itemgetter(1)):
             spans += spans_of([key for key, _ in deleted], revision)
-        return [span for span in spans if span.revision <= last]
+        return [span for span in spans if span[2] <= last]
 
     def start_of_end(self, wanted_bytes: int, bytes_max: int) -> int:
         """Return the revision from which its end takes `wanted_bytes` of memory, but no more than `bytes_max`.

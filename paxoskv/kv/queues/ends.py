@@ -1,5 +1,9 @@
 """What the end of a claim does to its item: it is removed, parked, or free again."""
 
+from collections.abc import Iterable
+from itertools import groupby
+from operator import attrgetter
+
 from msgspec.structs import replace
 
 from paxoskv.kv.command_schema import End
@@ -12,15 +16,50 @@ from paxoskv.kv.queues.tallies import Tally, one_more, tally_of
 from paxoskv.kv.replies import CLAIM_ENDED, CLAIM_LOST, VALUE_REPLACED
 
 
-def end_claim(keys: QueueKeys, end: End) -> int:
-    """Carry out an end, and return its outcome."""
+def end_claims(keys: QueueKeys, ends: Iterable[End]) -> list[int]:
+    """Carry out ends in their order, and return the outcome of each."""
+    outcomes: list[int] = []
+    for how, alike in groupby(ends, attrgetter("how")):
+        if how == DONE:
+            outcomes += _finish(keys, alike)
+        else:
+            outcomes += [_give_up(keys, end) for end in alike]
+    return outcomes
+
+
+def remove(keys: QueueKeys, origins: dict[int, Origin | None]) -> None:
+    """Remove items for good. origins: that of each, by its number."""
+    keys.delete_items(origins)
+    for number, origin in origins.items():
+        if origin is not None:
+            ScheduledKey(keys, origin.key.encode()).on_item_gone(number, origin)
+
+
+def _is_held(keys: QueueKeys, end: End) -> bool:
+    claim = keys.get(keys.claim(end.number))
+    return claim is not None and claim[CREATED] == end.claimed
+
+
+def _finish(keys: QueueKeys, ends: Iterable[End]) -> list[int]:
+    """Remove the items that are done together, which takes a store much less time than one by one."""
+    outcomes = []
+    origins: dict[int, Origin | None] = {}
+    for end in ends:
+        if is_held := end.number not in origins and _is_held(keys, end):
+            origins[end.number] = keys.origin_of(end.number)
+        outcomes.append(CLAIM_ENDED if is_held else CLAIM_LOST)
+    remove(keys, origins)
+    return outcomes
+
+
+def _give_up(keys: QueueKeys, end: End) -> int:
     number, claim_key = end.number, keys.claim(end.number)
-    claim, item = keys.get(claim_key), keys.get(keys.item(number))
-    if claim is None or claim[CREATED] != end.claimed:
+    item = keys.get(keys.item(number))
+    if not _is_held(keys, end):
         return CLAIM_LOST
     origin = keys.origin_of(number)
-    if end.how == DONE or item is None or (origin is not None and origin.is_replaced and end.how != PARK):
-        remove(keys, number, origin)
+    if item is None or (origin is not None and origin.is_replaced and end.how != PARK):
+        remove(keys, {number: origin})
         return CLAIM_ENDED
     keys.delete(claim_key)  # A delay then has a new revision of creation, so the guard of this claim stops holding.
     if origin is not None and item[MODIFIED] > end.claimed:
@@ -39,13 +78,6 @@ def end_claim(keys: QueueKeys, end: End) -> int:
         elif end.gives_way:
             key.stop_waiting_for(number)
     return CLAIM_ENDED
-
-
-def remove(keys: QueueKeys, number: int, origin: Origin | None) -> None:
-    """Remove an item for good."""
-    keys.delete_item(number)
-    if origin is not None:
-        ScheduledKey(keys, origin.key.encode()).on_item_gone(number, origin)
 
 
 def _free(keys: QueueKeys, end: End, starts: int) -> None:

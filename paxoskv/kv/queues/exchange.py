@@ -23,14 +23,15 @@ from msgspec.structs import replace
 
 from paxoskv.kv.command_schema import Exchange
 from paxoskv.kv.operations import NO_SUSPECT, RETRIES_TAKE_TURNS
-from paxoskv.kv.queues.ends import end_claim, remove
+from paxoskv.kv.queues.ends import end_claims, remove
 from paxoskv.kv.queues.keys import QueueKeys
-from paxoskv.kv.queues.records import encode, to_ms
+from paxoskv.kv.queues.records import Origin, decode, encode, to_ms
 from paxoskv.kv.queues.schedules import ScheduledKey
-from paxoskv.kv.queues.tallies import tally_of
+from paxoskv.kv.queues.tallies import starts_in, tally_of
 from paxoskv.kv.recipe_keys.queue_keys import (
     KEYED_VALUE_BYTES_MAX,
     NOTE_BYTES_MAX,
+    NUMBER_DIGITS,
     PICKS_MAX,
     SUSPECT,
     TRIED,
@@ -52,11 +53,11 @@ _TURN = re.compile(rb"([012])/([0-9a-f]{16})")
 
 def exchange(keys: QueueKeys, operation: Exchange) -> Result:
     """Carry out an exchange, and return its result."""
-    outcomes = tuple([end_claim(keys, end) for end in operation.ends])
+    outcomes = tuple(end_claims(keys, operation.ends))
     picker = _Picker(keys, operation)
     for period in operation.periods:
         if not picker.is_full and (number := ScheduledKey(keys, period.item_key).make_repeated(period)) is not None:
-            picker.hand_out(number)
+            picker.hand_out([keys.item(number)])
     has_more = picker.pick() if operation.count else False
     return outcomes, tuple(picker.items), tuple(picker.crons), int(has_more)
 
@@ -91,10 +92,12 @@ class _Picker:
         lanes = [*_LANES[lane + 1 :], *_LANES[: lane + 1]]
         looks = 0  # Some looks only tidy up or postpone, and a command must not take long (P42).
         while lanes and self._picks < count and looks < 2 * PICKS_MAX and not self.is_full:
-            if (key := self._head(following := lanes.pop(0))) is not None:
+            following = lanes.pop(0)
+            turns = 1 if lanes else min(count - self._picks, 2 * PICKS_MAX - looks)  # The last lane has all the rest.
+            if heads := self._heads(following, turns):
                 lanes.append(lane := following)
-                looks += 1
-                self._pick_from(lane, key)
+                looks += len(heads)
+                self._pick_from(lane, heads)
         left = {one for one in _LANES if self._head(one) is not None}
         if left - {NEW} or (left and lane == RETRIES):
             keys.put(keys.turn, b"%d/%016x" % (lane, self._retried))
@@ -102,37 +105,60 @@ class _Picker:
             keys.delete(keys.turn)
         return bool(left)
 
-    def hand_out(self, number: int) -> None:
-        """Claim an item, or remove it for a consumer without a lease."""
+    def hand_out(self, items: list[bytes]) -> None:
+        """Claim the items with these sorted keys, or remove them for a consumer without a lease.
+
+        The claims are written together, which takes a store much less time than one by one.
+        """
         keys, lease = self._keys, self._operation.lease
-        value, origin = keys.value(keys.item(number)), keys.origin_of(number)
-        if value is None or keys.get(keys.claim(number)) is not None:
-            return
-        if origin is not None and origin.is_replaced:
-            remove(keys, number, origin)
-            return
-        note, tally = b"", None
-        if starts := keys.starts_of(number):
-            earlier = tally_of(starts, keys.stored_tally(number)).unclaimed()
-            if earlier.is_suspect and not self._takes_suspect:
-                keys.put(keys.suspect(number), b"")
-                self._passed += 1
-                return
-            self._takes_suspect &= not earlier.is_suspect
-            note, tally = bytes((keys.value(keys.reason(number)) or b"")[:NOTE_BYTES_MAX]), encode(earlier)
+        claims, counters, counts = [], [], []
+        for item in items:
+            name = item[-NUMBER_DIGITS:]
+            value, claim, counter = keys.value(item), keys.claims + name, keys.counters + name
+            number, origin = int(name, 16), decode(keys.value(keys.origins + name), Origin)
+            if value is None or keys.value(claim) is not None:
+                break
+            if origin is not None and origin.is_replaced:
+                remove(keys, {number: origin})
+                continue
+            starts = starts_in(keys.value(counter))
+            if (past := self._start_again(number, starts) if starts else (b"", None)) is None:
+                continue
+            is_large = len(value) > KEYED_VALUE_BYTES_MAX
             if lease:
-                keys.put(keys.tally(number), encode(replace(earlier, is_open=True)))
-        is_large = len(value) > KEYED_VALUE_BYTES_MAX
-        if lease:
-            keys.put(keys.claim(number), b"", lease)
-            keys.put(keys.attempts(number), b"%d" % (starts + 1))
-        elif is_large:  # The consumer has to read the value before it removes the item.
-            keys.put_expiring(keys.claim(number), self._operation.hold_ms)
-        else:
-            remove(keys, number, origin)
-        told = None if is_large else value, None if origin is None else encode(origin), note, tally
-        self.items.append((number, starts + 1, *told))
-        self._size_bytes += sum(map(len, filter(None, told)))
+                claims.append(claim)
+                counters.append(counter)
+                counts.append(b"%d" % (starts + 1))
+            elif is_large:  # The consumer has to read the value before it removes the item.
+                keys.put_expiring(claim, self._operation.hold_ms)
+            else:
+                remove(keys, {number: origin})
+            told = None if is_large else value, None if origin is None else encode(origin), *past
+            self.items.append((number, starts + 1, *told))
+            self._size_bytes += sum(map(len, filter(None, told)))
+            if self.is_full:
+                break
+        keys.put_all(claims, [b""] * len(claims), lease)
+        keys.put_all(counters, counts)
+
+    def _start_again(self, number: int, starts: int) -> tuple[bytes, bytes] | None:
+        """Return the last reason and the tally of an item that was tried, or None if it is a suspect that is passed."""
+        keys = self._keys
+        earlier = tally_of(starts, keys.stored_tally(number)).unclaimed()
+        if earlier.is_suspect and not self._takes_suspect:
+            keys.put(keys.suspect(number), b"")
+            self._passed += 1
+            return None
+        self._takes_suspect &= not earlier.is_suspect
+        if self._operation.lease:
+            keys.put(keys.tally(number), encode(replace(earlier, is_open=True)))
+        return bytes((keys.value(keys.reason(number)) or b"")[:NOTE_BYTES_MAX]), encode(earlier)
+
+    def _heads(self, lane: int, turns: int) -> list[bytes]:
+        """Return the next keys of a lane that has so many turns in a row. Only new items come several at a time."""
+        if lane == NEW and self._operation.options & RETRIES_TAKE_TURNS:
+            return self._keys.first_untried(turns)
+        return [] if (key := self._head(lane)) is None else [key]
 
     def _head(self, lane: int) -> bytes | None:
         """Return the key of the item or the waiting key that is next in a lane."""
@@ -151,13 +177,13 @@ class _Picker:
         suspect = self._keys.first_free(SUSPECT, start) if self._takes_suspect else None
         return min(filter(None, (self._keys.first_free(TRIED, start), suspect)), default=None)
 
-    def _pick_from(self, lane: int, key: bytes) -> None:
+    def _pick_from(self, lane: int, heads: list[bytes]) -> None:
         if lane == DUE:
-            self._pick_due(key)
-        elif (number := self._keys.number_of(key)) is not None:
-            self.hand_out(number)
+            self._pick_due(*heads)
+        else:
+            self.hand_out(heads)
             if lane == RETRIES:
-                self._retried = number
+                self._retried = int(heads[-1][-NUMBER_DIGITS:], 16)
 
     def _pick_due(self, waiting: bytes) -> None:
         keys, now_ms, hold_ms = self._keys, self._operation.now_ms, self._operation.hold_ms
@@ -177,4 +203,4 @@ class _Picker:
             self.crons.append((name, times := encode(replace(record, value=b""))))
             self._size_bytes += len(name) + len(times) + len(record.value)  # The next reply has to hold its item.
         else:
-            self.hand_out(key.make_single(record))
+            self.hand_out([keys.item(key.make_single(record))])

@@ -1,11 +1,12 @@
 """The keys of one queue, as the rules see them. A subclass says where they are stored."""
 
 from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
 
 from paxoskv.kv.key_records import VALUE, Record
 from paxoskv.kv.queues.records import Origin, decode
 from paxoskv.kv.queues.tallies import Tally, starts_in
-from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
+from paxoskv.kv.recipe_keys.queue_keys import UNTRIED, QueueLayout, digits
 
 RESTORED_REVISION_MIN = 10**15
 """A restore raises the revision to the time in microseconds, which passed this in 2001. Writes never count so far."""
@@ -47,6 +48,21 @@ class QueueKeys(QueueLayout, ABC):
         record = self.get(key)
         return None if record is None else record[VALUE]
 
+    def put_all(self, keys: Sequence[bytes], values: Sequence[bytes], lease: int = 0) -> None:
+        """Set distinct keys, which are sorted."""
+        for key, value in zip(keys, values, strict=True):
+            self.put(key, value, lease)
+
+    def delete_all(self, keys: Iterable[bytes]) -> None:
+        """Remove those of some distinct keys that exist."""
+        for key in keys:
+            self.delete(key)
+
+    def first_untried(self, count: int) -> list[bytes]:
+        """Return the first free items that are UNTRIED, up to `count`. It may stop after the first one."""
+        first = self.first_free(UNTRIED, self.items)
+        return [] if first is None else [first]
+
     def origin_of(self, number: int) -> Origin | None:
         """Return what an item was made for, unless it is a plain one."""
         return decode(self.value(self.origin(number)), Origin)
@@ -59,10 +75,10 @@ class QueueKeys(QueueLayout, ABC):
         """Return the tally of an item, if it has that key."""
         return decode(self.value(self.tally(number)), Tally)
 
-    def delete_item(self, number: int) -> None:
-        """Remove an item with all that belongs to it."""
-        for key in self.item(number), self.claim(number), self.origin(number), *self.past(number):
-            self.delete(key)
+    def delete_items(self, numbers: Iterable[int]) -> None:
+        """Remove distinct items with all that belongs to them."""
+        names, folders = [*map(digits, numbers)], (self.items, self.claims, self.origins, *self.past_folders)
+        self.delete_all([folder + name for folder in folders for name in names])
 
     def park(self, number: int, value: bytes, starts: int) -> None:
         """Set an item aside. It keeps its origin and its last reason."""

@@ -15,8 +15,7 @@ def carry_out(keys: QueueKeys, operation: QueueOperation) -> Any:
             return exchange(keys, operation)
         case Enqueue():
             first = keys.draw(len(operation.values) + operation.spare)
-            for number, value in enumerate(operation.values, first):
-                keys.put(keys.item(number), value)
+            keys.put_all([*map(keys.item, range(first, first + len(operation.values)))], operation.values)
             return first
         case Schedule():
             return ScheduledKey(keys, operation.item_key).put(operation)

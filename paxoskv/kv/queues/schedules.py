@@ -204,7 +204,7 @@ class ScheduledKey:
 
     def _withdraw(self) -> None:
         if self._item is not None:
-            self._keys.delete_item(self._item.number)
+            self._keys.delete_items([self._item.number])
 
     def _write(self, new: Record | None) -> None:
         """Replace or delete the record, and keep its waiting key in step."""

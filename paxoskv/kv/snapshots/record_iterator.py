@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from itertools import islice
 
-from sortedcontainers import SortedList
+from paxoskv.kv.state.sorted_keys import SortedKeys
 
 
 class RecordIterator:
@@ -26,13 +26,13 @@ class RecordIterator:
         if key >= self.next_key and key not in self.kept:
             self.kept[key] = prior
 
-    def keep_all(self, keys: Iterable[bytes], priors: Iterable[bytes]) -> None:
+    def keep_all(self, keys: Iterable[bytes], priors: Iterable[bytes | None]) -> None:
         """The same for many keys."""
         for key, prior in zip(keys, priors, strict=True):
             self.keep(key, prior)
 
     def step(
-        self, order: SortedList, records: Mapping[bytes, bytes], keys_max: int, bytes_max: int
+        self, order: SortedKeys, records: Mapping[bytes, bytes], keys_max: int, bytes_max: int
     ) -> list[bytes] | None:
         """Return the next keys, each followed by its packed record. The list may be empty. None marks the end.
 
@@ -41,7 +41,7 @@ class RecordIterator:
         """
         found: list[bytes] = []
         size = 0
-        for key in islice(order.irange(self.next_key, None), keys_max):
+        for key in islice(order.between(self.next_key, b""), keys_max):
             packed = self.kept.pop(key, records[key])
             self.next_key = key + b"\0"
             if packed is not None:
@@ -50,7 +50,7 @@ class RecordIterator:
                 if size > bytes_max:
                     break
         else:
-            if not found and order.bisect_left(self.next_key) == len(order):
+            if not found and not order.count(self.next_key, b""):
                 return self._deleted(keys_max, bytes_max)
         return found
 

@@ -1,9 +1,10 @@
 """The items of all queues that have no claim, so that picking one never has to pass the others (P89)."""
 
-from collections.abc import Callable, Container, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Container, Iterable, Iterator
+from itertools import groupby
+from operator import itemgetter
 from typing import Final
-
-from sortedcontainers import SortedList
 
 from paxoskv.kv.recipe_keys.queue_keys import (
     CLAIMS,
@@ -20,56 +21,81 @@ from paxoskv.kv.recipe_keys.queue_keys import (
     is_among_items,
     is_number,
 )
+from paxoskv.kv.state.sorted_keys import SortedKeys
+
+NOTED_KEYS_MAX = 4096
+"""So many keys are settled within some milliseconds (P42)."""
 
 _FOLDERS: Final = tuple(DIRECTORY + folder for folder in (ITEMS, CLAIMS, COUNTERS, SUSPECTS))
+_folder_of: Final = itemgetter(slice(-NUMBER_DIGITS))
+_number_of: Final = itemgetter(slice(-NUMBER_DIGITS, None))
 
 
 class FreeItems:
     """Follows from the stored keys alone, however they were written, so it is the same on every node.
 
-    on_change: called with the directory of a queue whose ready work may have changed. It must not use the store.
+    Changed keys are only noted at first. An item whose three keys change together is then looked at once, and
+    neighboring items enter or leave a list together.
+    on_change: `settle` calls it with the directory of a queue whose ready work may have changed. It must not use the
+    store.
     """
 
-    __slots__ = ("_lists", "_stored", "item_count", "on_change")
+    __slots__ = ("_lists", "_noted", "_stored", "on_change")
 
     def __init__(self, stored: Container[bytes]) -> None:
         self._stored = stored
-        self._lists = [SortedList() for _ in FREE_KINDS]
-        self.item_count = 0
+        self._lists = [SortedKeys() for _ in FREE_KINDS]
+        self._noted: list[bytes] = []
         self.on_change: Callable[[bytes], None] | None = None
 
     def between(self, kind: int, start: bytes, end: bytes) -> Iterator[bytes]:
         """Yield the keys of the free items of one of FREE_KINDS in an interval, in order."""
-        keys: Iterator[bytes] = self._lists[kind].irange(start, end, (True, False))
-        return keys
+        self.settle()
+        return self._lists[kind].between(start, end)
 
-    def note(self, key: bytes, exists: bool) -> None:
-        """Take note that a key in the directory of a queue is being created or removed."""
-        folder, number = key[:-NUMBER_DIGITS], key[-NUMBER_DIGITS:]
-        if folder.endswith(_FOLDERS) and is_number(number):
-            base = folder[: folder.rindex(DIRECTORY) + len(DIRECTORY)]
-            if not is_among_items(base):  # Its items would be listed between those of the outer queue.
-                self._place(base, number, key, exists)
-        if self.on_change is not None and (at := key.find(DIRECTORY + WAITING)) > 0:
-            self.on_change(key[: at + len(DIRECTORY)])
+    def first(self, kind: int, start: bytes, folder: bytes) -> bytes | None:
+        """Return the first free item of a kind from `start` on, if it is in this folder of items."""
+        self.settle()
+        key = self._lists[kind].first(start)
+        return key if key is not None and key.startswith(folder) else None
 
-    def _place(self, base: bytes, number: bytes, key: bytes, exists: bool) -> None:
-        """Put an item into the list that it belongs in, if any. The store may not show the change of `key` yet."""
-        stored, lists = self._stored, self._lists
-        item, claim, counter = base + ITEMS + number, base + CLAIMS + number, base + COUNTERS + number
-        if key == item:
-            self.item_count += 1 if exists else -1
-            item = key  # The list then shares the bytes with the store.
-        elif key == counter and claim in stored:
+    def note(self, keys: Iterable[bytes]) -> None:
+        """Take note of keys that are being created or removed. Those outside of queues do no harm."""
+        if len(self._noted) >= NOTED_KEYS_MAX:  # This comes first, because the store may not show the change yet.
+            self.settle()
+        self._noted += keys
+
+    def settle(self) -> None:
+        """Bring the lists up to date. Call this after every slot."""
+        if not self._noted:
             return
-        for listed in lists:
-            listed.discard(item)  # Even a new item may be listed, because a state is loaded many keys at a time.
-        has_item, has_claim, has_counter = (exists if one == key else one in stored for one in (item, claim, counter))
-        if has_item and not has_claim:
-            kind = UNTRIED
-            if has_counter:
-                mark = base + SUSPECTS + number
-                kind = SUSPECT if (exists if mark == key else mark in stored) else TRIED
-            lists[kind].add(item)
+        queues: defaultdict[bytes, dict[bytes, None]] = defaultdict(dict)
+        for folder, keys in groupby(sorted(self._noted), _folder_of):
+            if folder.endswith(_FOLDERS):
+                base = folder[: folder.rindex(DIRECTORY) + len(DIRECTORY)]
+                items = base + ITEMS  # The lists share the bytes of a new item's key with the store.
+                queues[base] |= dict.fromkeys(keys if folder == items else [items + _number_of(key) for key in keys])
+        for base, changed in queues.items():
+            if not is_among_items(base):  # Its items would be listed between those of the outer queue.
+                self._place(base, sorted(changed))
         if self.on_change is not None:
-            self.on_change(base)
+            waiting = (key[: at + len(DIRECTORY)] for key in self._noted if (at := key.find(DIRECTORY + WAITING)) > 0)
+            for base in dict.fromkeys([*queues, *waiting]):
+                self.on_change(base)
+        self._noted.clear()
+
+    def _place(self, base: bytes, items: list[bytes]) -> None:
+        """Put each of some sorted items into the list that it belongs in, if any."""
+        stored, claims = self._stored, base + CLAIMS
+        free: defaultdict[int, list[bytes]] = defaultdict(list)
+        for item in filter(stored.__contains__, items):
+            if claims + (number := _number_of(item)) in stored or not is_number(number):
+                continue
+            if base + COUNTERS + number not in stored:
+                free[UNTRIED].append(item)
+            else:
+                free[SUSPECT if base + SUSPECTS + number in stored else TRIED].append(item)
+        for listed in filter(None, self._lists):
+            listed.discard_all(items)
+        for kind, keys in free.items():
+            self._lists[kind].add_all(keys)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable
+from collections.abc import Callable, Container, Sequence
 from typing import Final
 
 from sortedcontainers import SortedList
 
 from paxoskv.kv.recipe_keys.job_runs import FOLDER
-from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, is_mark
+from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, MARK, is_mark
 from paxoskv.kv.state.free_items import FreeItems
 
 DOT: Final = ord(".")
@@ -30,7 +30,7 @@ class RecipeIndex:
         if key.find(FOLDER, 1) > 0:
             self.job_keys.add(key)
         if DIRECTORY in key:
-            self.free_items.note(key, exists=True)
+            self.free_items.note((key,))
             if is_mark(key):
                 self.queue_marks.add(key)
 
@@ -39,18 +39,24 @@ class RecipeIndex:
         if key.find(FOLDER, 1) > 0:
             self.job_keys.remove(key)
         if DIRECTORY in key:
-            self.free_items.note(key, exists=False)
+            self.free_items.note((key,))
             if is_mark(key):
                 self.queue_marks.remove(key)
 
-    def add_all(self, keys: Iterable[bytes]) -> None:
+    def add_all(self, keys: Sequence[bytes]) -> None:
         """Take note of many new keys."""
-        for key in keys:
-            if DOT in key:
-                self.add(key)
+        self._note_all(keys, self.add)
 
-    def remove_all(self, keys: Iterable[bytes]) -> None:
+    def remove_all(self, keys: Sequence[bytes]) -> None:
         """Forget many keys."""
-        for key in keys if self.job_keys or self.queue_marks or self.free_items.item_count else ():
-            if DOT in key:
-                self.remove(key)
+        self._note_all(keys, self.remove)
+
+    def _note_all(self, keys: Sequence[bytes], note: Callable[[bytes], None]) -> None:
+        """One search through all keys usually shows that none of them needs a look of its own."""
+        if DOT not in (joined := b"".join(keys)):
+            return
+        if FOLDER in joined or MARK in joined:
+            for key in keys:
+                note(key)
+        elif DIRECTORY in joined:
+            self.free_items.note(keys)

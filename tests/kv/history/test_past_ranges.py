@@ -9,6 +9,7 @@ from paxoskv.kv.history import recent_changes, revision_segments
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.state import store
 from paxoskv.kv.state.range_queries import PAGE_KEYS_MAX, Query
+from paxoskv.kv.state.sorted_keys import SortedKeys
 from tests.kv.driver import Driver
 
 pytestmark = pytest.mark.core
@@ -79,15 +80,14 @@ def test_a_small_page_does_not_walk_the_deleted_keys_beyond_its_limit(monkeypatc
     revision = load(d, 100)
     for number in range(100):
         d.delete(b"%04d" % number)
-    tombstones = d.machine.store.history._tombstones
-    walked, irange = [], tombstones.irange
+    walked, between = [], SortedKeys.between
 
-    def counted(*arguments, **options):
-        for key in irange(*arguments, **options):
+    def counted(*arguments):
+        for key in between(*arguments):
             walked.append(key)
             yield key
 
-    monkeypatch.setattr(tombstones, "irange", counted)
+    monkeypatch.setattr(SortedKeys, "between", counted)
     page = d.machine.query(Query(b"0", b"1", limit=1, revision=revision, descending=descending))
     assert [record[0] for record in page.records] == [first]
     assert 1 <= len(walked) <= 5

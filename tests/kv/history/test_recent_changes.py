@@ -278,9 +278,11 @@ def test_tombstones_are_freed_when_they_leave_the_history() -> None:
         d.delete(b"k-%d" % number)
     history = d.machine._store.history
     assert len(history._tombstones) <= 32
+    assert list(history._tombstone_order) == sorted(history._tombstones)
     for _ in range(40):
         d.put(b"last", b"v")
     assert len(history._tombstones) == 0
+    assert not history._tombstone_order
 
 
 def test_windows_of_other_sizes_change_no_outcome() -> None:
