@@ -1,14 +1,14 @@
-"""Sends the operations on a queue, each in a transaction of its own."""
+"""Sends the operations on a queue, each in a write of its own."""
 
 from collections.abc import Awaitable, Callable
 from typing import Any
 
 from msgspec.structs import astuple, replace
 
-from paxoskv.client import ops
+from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.results import TxnResult
 from paxoskv.client.store import Store
-from paxoskv.kv.command_schema import Exchange, QueueOperation
+from paxoskv.kv.command_schema import Enqueue, Exchange, Schedule, Unschedule
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from paxoskv.kv.replies import CLAIM_LOST
 from paxoskv.recipes.base.leased_key import Txn
@@ -27,23 +27,27 @@ class Operations:
         self.keys = QueueLayout(base)
         self.what = what
 
-    async def apply(self, operation: QueueOperation) -> Any:
-        """Carry out an operation, and return its result. Raises: PaxoskvError."""
-        result, _ = await self.transact(operation)
-        return result
+    async def apply(self, operation: Enqueue | Schedule | Unschedule) -> Any:
+        """Carry out a producer's operation, and return its result. Raises: PaxoskvError."""
+        if await fallback.is_needed(self.kv):
+            result, _ = await fallback.carry_out(self.kv, self.what, operation, [], self._send)
+            return result
+        # A transaction around the operation would cost the client and every node time.
+        fields = await internals_for_recipes.write(self.kv, (operation.op, *astuple(operation)))
+        return fields[0] if operation.reply else None
 
     async def transact(
-        self, operation: QueueOperation, then: Writes | None = None, send: Send | None = None
+        self, operation: Exchange, then: Writes | None = None, send: Send | None = None
     ) -> tuple[Any, TxnResult | None]:
-        """Carry out an operation. Return its result, and its transaction if it has needed one.
+        """Carry out an exchange. Return its result, and its transaction if it has needed one.
 
-        then: the last operations of an exchange's transaction. With this list, even an empty one, the transaction fails
+        then: the last operations of its transaction. With this list, even an empty one, the transaction fails
         unless the claims that it ends still hold.
         """
         send = send or self._send
         if await fallback.is_needed(self.kv):
             return await fallback.carry_out(self.kv, self.what, operation, then or [], send)
-        ends = operation.ends if isinstance(operation, Exchange) and then is not None else ()
+        ends = operation.ends if then is not None else ()
         are_claimed = [ops.created(self.keys.claim(end.number), "=", end.claimed) for end in ends]
 
         def with_lease(lease: int) -> Txn:

@@ -3,6 +3,7 @@
 import pytest
 
 from paxoskv.aio import Queue
+from paxoskv.net import protocol
 
 only_operations = pytest.mark.parametrize("either_way", ["operations"], indirect=True)
 only_fallback = pytest.mark.parametrize("either_way", ["fallback"], indirect=True)
@@ -27,3 +28,8 @@ async def take(queue, how, timeout_s):
         return await queue.get(timeout_s)
     async with queue.claim(timeout_s) as item:
         return item.value
+
+
+def request_of(node, operation):
+    """Return the name of the request that carries out a producer's operation at this node."""
+    return operation if protocol.QUEUE_OPERATIONS in node.features else "txn"

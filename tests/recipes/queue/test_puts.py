@@ -31,7 +31,7 @@ async def test_a_put_is_one_request(node, kv, when):
     await queue.put("first", **when)
     node.payloads.clear()
     await queue.put("second", **when)
-    assert [name for name, _ in node.payloads] == ["txn"]
+    assert [name for name, _ in node.payloads] == ["schedule" if when else "enqueue"]
 
 
 @only_operations
@@ -40,7 +40,7 @@ async def test_concurrent_puts_of_one_key_from_many_clients_take_one_write_each(
     async with AsyncExitStack() as stack:
         queues = [Queue(await stack.enter_async_context(aio.connect(node.endpoint)), "name") for _ in range(20)]
         await asyncio.gather(*(queue.put(str(number), key="k", at=at) for queue in queues for number in range(25)))
-        assert (len(node.received("txn")), node.received("get")) == (500, [])
+        assert (len(node.received("schedule")), node.received("get")) == (500, [])
         assert [key async for key, _ in queues[0].scheduled()] == ["k"]
 
 
@@ -92,8 +92,8 @@ async def test_put_all_keeps_the_order_of_any_number_of_values(kv):
     [(hold, OutcomeUnknown, "and the next 976 may be"), (refuse(protocol.UNAVAILABLE), Unavailable, "and no others")],
 )
 async def test_a_put_all_that_fails_says_what_is_stored(node, kv, action, error, words):
-    node.plan["txn"].append(serve)
-    node.always["txn"] = action
+    node.plan["enqueue"].append(serve)
+    node.always["enqueue"] = action
     with pytest.raises(error, match=f"the first 1024 values are stored, {words}"):
         await Queue(kv.with_timeout(0.5), "name").put_all(map(str, range(2000)))
 

@@ -7,6 +7,7 @@ import pytest
 
 from paxoskv import Queue
 from tests.client.fake import hold
+from tests.recipes.queue.queues import request_of
 from tests.support import eventually
 
 PAST = datetime(2000, 1, 1, tzinfo=UTC)
@@ -14,9 +15,9 @@ PAST = datetime(2000, 1, 1, tzinfo=UTC)
 pytestmark = pytest.mark.usefixtures("either_way")
 
 
-async def held(node, call):
-    """Begin a call, and return its task once its first transaction waits in the node."""
-    node.plan["txn"].append(hold)
+async def held(node, call, request="txn"):
+    """Begin a call, and return its task once its first such request waits in the node."""
+    node.plan[request].append(hold)
     task = asyncio.create_task(call)
     await eventually(lambda: node.held)
     return task
@@ -35,7 +36,7 @@ async def test_a_move_makes_no_item_of_a_key_that_was_removed_meanwhile(node, kv
 async def test_a_put_withdraws_no_item_that_was_claimed_meanwhile(node, kv, other):
     queue = Queue(kv, "name")
     await queue.put("old", key="k")
-    putting = await held(node, Queue(other, "name").put("new", key="k", at=PAST))
+    putting = await held(node, Queue(other, "name").put("new", key="k", at=PAST), request_of(node, "schedule"))
     async with queue.claim(0) as item:  # Leaving would raise LeaseLost.
         node.release()
         await putting
