@@ -35,7 +35,7 @@ class Queue(Part[aio.Queue]):
     """The first-in, first-out queue of this `name`. Each item goes to one consumer.
 
     ttl_s: after this long, the item of a consumer that has died returns. retry_delay_s: how long an item waits after
-    its block has raised an exception. max_attempts: after this many claims without success, an item is parked.
+    its block has raised an exception. max_attempts: after this many failed attempts, an item is parked.
     backoff: the delay doubles with each attempt, up to an hour.
     """
 
@@ -199,13 +199,17 @@ def _keep_until_ended(worker: Worker, kept: Kept) -> None:
 class Claim(Bound[aio.Claim]):
     """A claimed item. It is removed if the block succeeds, and otherwise returned to the queue."""
 
-    __enter__ = acquiring(aio.Claim.__aenter__, lambda claim, _: claim._withdraw())
+    _enter = acquiring(aio.Claim.__aenter__, lambda claim, _: claim._withdraw())
     __exit__ = leaving(aio.Claim.__aexit__)
     finish = gathering(aio.Claim.finish)
     guard = Attribute[Compare](aio.Claim.guard, is_live=True)
     """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
     is_lost = Attribute[bool](aio.Claim.is_lost, is_live=True)
     """Whether the claim may have been lost. This is accurate even right after a pause."""
+
+    def __enter__(self) -> Item:
+        self._aio._own.adopt()  # The loop has only a copy of this thread's context.
+        return self._enter()
 
     @property
     def lost(self) -> Lost:

@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from paxoskv import sync
+from paxoskv.kv.queues.tallies import Tally
 from tests.sync.greenlets import patching
 
 PROGRAM = """
@@ -79,3 +80,20 @@ def test_the_running_item_is_finished_and_the_next_one_is_untouched(node, kv, en
     assert (done.returncode, errors, kv.get("done").value) == (0, "", b"1")
     with queue.claim(0) as item:
         assert (item.value, item.attempts) == (b"next", 1)
+
+
+@pytest.mark.parametrize("end", ["SIGTERM", "SIGTERM for three tasks", "the exit after start"])
+def test_a_thread_that_outlasts_the_stop_and_its_process_costs_its_item_nothing(node, kv, end):
+    queue = sync.Queue(kv, "name")
+    queue.put("running")
+    hanging = """
+def work(item):
+    act()
+    time.sleep(600)
+
+paxoskv.recipes.queue.worker.Worker._stop_timeout_s = property(lambda _: 0, lambda *_: None)
+"""
+    command = [sys.executable, "-c", PROGRAM + hanging + ENDS[end], node.endpoint]
+    subprocess.run(command, capture_output=True, timeout=100, check=True)
+    with (claim := queue.claim(0)) as item:
+        assert (item.attempts, claim._aio._taken.tally) == (2, Tally(stopped=1))

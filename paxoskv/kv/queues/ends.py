@@ -95,7 +95,7 @@ def _free(keys: QueueKeys, end: End, starts: int) -> None:
 
 
 def _counted(tally: Tally, end: End) -> Tally:
-    tally = replace(tally, is_open=False, gives_way=tally.gives_way or end.gives_way)
+    tally = replace(tally.closed(), gives_way=tally.gives_way or end.gives_way)
     if end.counts_as == EXPIRED:
         return replace(tally, expired=one_more(tally.expired))
     if end.counts_as == STOPPED:

@@ -63,7 +63,7 @@ class ScheduledKey:
         else:
             self._withdraw()
             self._write(None)
-        return self.record is not None and (self.record.look_ms is not None or self._item is not None)
+        return self.record is not None and (self.record.look_ms is not None or self._current is not None)
 
     def make_single(self, record: Record) -> int:
         """Make the item of a single time that has come, and return its number."""

@@ -31,13 +31,15 @@ class Tally(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     expired: _Count = 0
     """How often the item's claim has expired."""
     stopped: _Count = 0
-    """How often an orderly stop has cut its work off."""
+    """How often an orderly stop has cut its work off, or the claim of an excused start has expired."""
     returned: _Count = 0
     """How often its work has asked for another run, as with `Retry`."""
     first_return_ms: TimeMs = 0
     """When its work first asked for that, in milliseconds since 1970 on the consumer's clock."""
     is_open: bool = False
     """Its latest start has not ended. Unless a consumer holds its claim, that start has expired too."""
+    is_excused: bool = False
+    """Its consumer has said that the open start counts as stopped instead, if the claim expires."""
     gives_way: bool = False
     """It is parked as soon as the next time of its cron key has come."""
     earlier: _Count = 0
@@ -54,7 +56,15 @@ class Tally(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
     def unclaimed(self) -> Self:
         """Return what the tally means for an item that no consumer holds."""
-        return replace(self, expired=one_more(self.expired), is_open=False) if self.is_open else self
+        if not self.is_open:
+            return self
+        if self.is_excused:
+            return replace(self.closed(), stopped=one_more(self.stopped))
+        return replace(self.closed(), expired=one_more(self.expired))
+
+    def closed(self) -> Self:
+        """Return the tally after the end of the latest start, which counts as failed unless a count is raised."""
+        return replace(self, is_open=False, is_excused=False)
 
 
 def one_more(count: int) -> int:

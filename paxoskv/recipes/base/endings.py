@@ -47,21 +47,22 @@ def outcome_of(ending: Ending, told: BaseException | None) -> Outcome:
     if has_returned:
         return Outcome("", error)
     if isinstance(error, SystemExit):
-        text = f"exit code {error.code:d}" if isinstance(error.code, int) else _text_of(error.code)
+        text = f"exit code {error.code:d}" if isinstance(error.code, int) else text_of(error.code)
         return Outcome(text or "exit code 1", error)
     return Outcome(failure_of(error), error)
 
 
 def failure_of(error: BaseException) -> str:
     """Describe the error of a run. An exception group says nothing by itself, so its first leaf is named too."""
-    text = f"{type(error).__name__}: {_text_of(error)}".removesuffix(": ")
+    text = f"{type(error).__name__}: {text_of(error)}".removesuffix(": ")
     leaf = error
     while isinstance(leaf, BaseExceptionGroup):
         leaf = leaf.exceptions[0]
     return text if leaf is error else f"{failure_of(leaf)}, in {text}"
 
 
-def _text_of(given: object) -> str:
+def text_of(given: object) -> str:
+    """Return the text of an error or an exit code of the user."""
     try:
         return str(given)
     except Exception as error:  # noqa: BLE001 - a faulty `__str__` of the user must not end a worker

@@ -11,5 +11,6 @@ Where to start reading: `queue`, then `items` (what a consumer receives).
 - `worker` claims items for as long as a program runs, and `run` calls the work for one of them. `background`
   keeps a worker for which no caller waits.
 
-`verdicts` decides what becomes of an item that is not done.
+`verdicts` decides what becomes of an item that is not done. `last_chance` runs a suspect alone before it is parked, and
+`own_runs` lets work remove its own key.
 """

@@ -27,6 +27,7 @@ class Taken(NamedTuple):
     """An item that the store has handed out. attempts: its starts, including this one. tally: of the earlier ones.
 
     claimed: the revision of its claim, or 0 if it was removed. origin: None unless it was put with a key or a time.
+    reason: its last error, if it has one.
     """
 
     number: int
@@ -35,6 +36,7 @@ class Taken(NamedTuple):
     claimed: int
     origin: Origin | None
     tally: Tally
+    reason: str
 
     def done(self) -> End:
         """Return the end that removes the item. `verdicts` has the other ends."""
@@ -61,7 +63,7 @@ class Item(_Pair):
 
     The other attributes are no part of the tuple, which unpacks as a pair.
     id: text that no other item of the cluster has, also after a restore. It is the same for every attempt.
-    attempts: how often it was claimed, 1 the first time. error: why the last attempt at a parked item has failed.
+    attempts: how often it was started, 1 the first time. error: why the last attempt at a parked item has failed.
     key, due: what it was put with, and the time that it is for, in UTC. Both are None after a plain `put`.
     Only the work of `run_forever` gets an item with `guard`, `lost`, `is_lost` and `then`.
     """

@@ -3,6 +3,7 @@
 import asyncio
 import random
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
@@ -245,7 +246,8 @@ async def test_remove_ends_a_run_and_its_schedule(kv, other, queue):
     claim = queue.claim()
     with pytest.raises(LeaseLost):  # noqa: PT012
         async with claim:
-            assert [await Queue(other, "name").remove("k") for _ in range(2)] == [True, False]
+            removals = (asyncio.create_task(Queue(other, "name").remove("k"), context=Context()) for _ in range(2))
+            assert [await removal for removal in removals] == [True, False]
             with pytest.raises(GuardFailed):
                 await kv.guarded(claim.guard).put("result", "")
             await asyncio.wait_for(claim.lost.wait(), 1)
