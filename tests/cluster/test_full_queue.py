@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from paxoskv import Queue, QuotaExceeded, ops, testing
+from paxoskv import Park, Queue, QuotaExceeded, Retry, ops, testing
 from paxoskv.recipes.base import clock_periods
 from tests.support import eventually
 
@@ -44,3 +44,42 @@ async def test_a_full_store_drains_although_its_reserve_holds_only_a_part_of_a_m
             await queue.stop()
             await working
         assert [item.key async for item in queue.parked()] == ["bad"]
+
+
+async def test_every_end_of_a_run_takes_effect_in_a_store_that_has_no_room_for_its_reason():
+    begun, is_full = [], asyncio.Event()
+
+    async def work(item):
+        begun.append(item.value)
+        await is_full.wait()
+        match item.value, begun.count(item.value):
+            case b"fails", _:
+                raise ValueError("long " * 200)
+            case b"parks", _:
+                raise Park("long " * 200)
+            case b"returns", 1 | 2 | 3 | 4:
+                raise Retry("long " * 200, after_s=0.01)
+            case b"is stopped", _:
+                await asyncio.Event().wait()
+
+    async def only_one_is_left():
+        return await queue.size() == 1
+
+    async with testing.node(settings={"quota_bytes": 2_000_000}) as node, node.client(timeout_s=60) as kv:
+        queue = Queue(kv, "name", ttl_s=60, max_attempts=2, retry_delay_s=0.01)
+        await queue.put_all(["fails", "parks", "returns", "is stopped"])
+        await queue.start(work, limit=4)
+        await eventually(lambda: len(begun) == 4, 60)
+        # With this comparison, writes use up the part of the reserve that due keys share with small changes.
+        as_move, numbers = [ops.absent("other/.queue/waiting/0")], count()
+        for size_bytes in 50_000, 1000, 0:
+            with suppress(QuotaExceeded):
+                while True:
+                    await kv.txn(compare=as_move, then=[ops.put(f"other/.queue/{next(numbers)}", bytes(size_bytes))])
+        is_full.set()
+        await eventually(only_one_is_left, 60)
+        await queue.stop(0)
+        assert [item.value async for item in queue.parked()] == [b"fails", b"parks"]
+        assert (begun.count(b"parks"), begun.count(b"returns")) == (1, 5)
+        async with queue.claim(60) as item:
+            assert item.value == b"is stopped"

@@ -290,3 +290,25 @@ async def test_a_requeued_item_spares_no_other_run_of_its_key(kv):
 
     await run_for(queue, work, 5, limit=2)
     assert [entry.key async for entry in kv.scan("done/")] == [b"done/requeued"]
+
+
+@pytest.mark.parametrize("max_attempts", [None, 2])
+@pytest.mark.usefixtures("ageing")
+async def test_a_stream_of_items_that_end_all_claims_of_their_worker_gets_no_good_one_parked(kv, max_attempts):
+    queue = Queue(kv, "name", max_attempts=max_attempts)
+    await queue.put_all(["slow", *["good", "good", "good", "good", "bad"] * 8])
+
+    async def work(item):
+        await asyncio.sleep({b"bad": 0.1, b"good": 0.2, b"slow": 10}[item.value])
+        if item.value == b"bad" and (claim := (await kv.get(queue._keys.claim(item.number))).entry):
+            await kv.revoke(claim.lease)
+        item.then.append(ops.incr(item.value))
+
+    async def is_drained():
+        await asyncio.sleep(1)
+        return not await queue.size()
+
+    await queue.start(work, limit=2)
+    await eventually(is_drained, 600)
+    await queue.stop()
+    assert ([item.value async for item in queue.parked()], (await kv.get("good")).value) == ([b"bad"] * 8, b"32")

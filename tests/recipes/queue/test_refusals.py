@@ -7,10 +7,11 @@ import pytest
 
 from paxoskv.aio import Queue
 from paxoskv.errors import PaxoskvError
+from paxoskv.kv.limits import KvLimits
 from paxoskv.net import protocol
 from paxoskv.recipes.base.retry import cancel_all
 from tests.client.fake import refuse
-from tests.recipes.queue.queues import take
+from tests.recipes.queue.queues import only_fallback, take
 
 STEPS = {"get": ["await_item", "txn"], "claim": ["await_item", "acquire", "release", "release revoke"]}
 
@@ -40,3 +41,20 @@ async def test_a_consumer_gets_every_item_once_after_a_refusal_of_any_of_its_ste
     await cancel_all(consumer)
     assert taken == [b"during", b"after"]
     assert (await queue.size(), node.store.machine.leases) == (0, 0)
+
+
+@only_fallback
+async def test_cron_keys_whose_items_do_not_fit_into_one_write_all_run_on_time(either_way, node, kv):
+    queue, begun = Queue(kv, "name", ttl_s=60), set()
+    for number in range(9):
+        await queue.put("", key=str(number), cron="* * * * *")
+    node.store.limits = KvLimits(txn_operations_max=40)
+    await asyncio.sleep(60)
+
+    async def work(item):
+        begun.add(item.key)
+
+    await queue.start(work, limit=9)
+    await asyncio.sleep(1)
+    await queue.stop()
+    assert len(begun) == 9
