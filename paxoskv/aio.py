@@ -65,6 +65,8 @@ lazy from paxoskv.recipes import (
     Scheduler,
     Semaphore,
     Settings,
+    Task,
+    Tasks,
 )
 
 __all__ = [
@@ -117,6 +119,8 @@ __all__ = [
     "Settings",
     "SortedResult",
     "Store",
+    "Task",
+    "Tasks",
     "Transaction",
     "TransferResult",
     "TxnResult",

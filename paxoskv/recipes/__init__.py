@@ -12,7 +12,7 @@ keeps a task, lease or watch after its block ends.
 
 Where to start reading: `base` (what recipes share), then `locks` with `lock_listing`. The other recipes are `election`
 with `election_retry`, `barrier` with `barrier_party`, `counter`, `cache`, `settings`, `registration` with
-`registration_keeper`, `partitioner` with `partitioner_member`, `rate_limiter`, `jobs` and `queue`.
+`registration_keeper`, `partitioner` with `partitioner_member`, `rate_limiter`, `jobs`, `queue` and `tasks`.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ lazy from paxoskv.recipes.queue.schedules import Schedule
 lazy from paxoskv.recipes.rate_limiter import Hit, RateLimiter
 lazy from paxoskv.recipes.registration import Registration
 lazy from paxoskv.recipes.settings import Settings
+lazy from paxoskv.recipes.tasks.task import Task
+lazy from paxoskv.recipes.tasks.tasks import Tasks
 
 __all__ = [
     "Barrier",
@@ -54,4 +56,6 @@ __all__ = [
     "Scheduler",
     "Semaphore",
     "Settings",
+    "Task",
+    "Tasks",
 ]

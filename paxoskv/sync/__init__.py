@@ -20,8 +20,8 @@ has a real thread, and a call blocks only its own greenlet.
 
 Where to start reading: `client` (connecting), `lazy_connect` (when that happens), `store`, `recipes` and `mirrors` (one
 line per call), `facade` (wraps coroutines), `loop_thread` (the loop, and cleanup after an interrupt), `embedded` (a
-client with its own node), `scheduler` and `queue` with `job_threads` and `work_threads` (threads for their work),
-`daemon_thread_exit` (daemon threads at the exit), `tracing` (spans).
+client with its own node), `scheduler`, `queue` and `tasks` with `job_threads` and `work_threads` (threads for their
+work), `daemon_thread_exit` (daemon threads at the exit), `tracing` (spans).
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ lazy from paxoskv.sync.recipes import (
     Semaphore,
 )
 lazy from paxoskv.sync.scheduler import Scheduler
+lazy from paxoskv.sync.tasks import Tasks
 
 __all__ = [
     "Barrier",
@@ -66,6 +67,7 @@ __all__ = [
     "Semaphore",
     "Settings",
     "Store",
+    "Tasks",
     "Transaction",
     "TypedStore",
     "TypedTransaction",

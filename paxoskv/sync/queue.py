@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
 from itertools import batched
 
@@ -21,11 +22,12 @@ from paxoskv.recipes.base.stoppable import STOP_S
 from paxoskv.recipes.base.work import Work, followed_by
 from paxoskv.recipes.queue.batches import BATCH_VALUES_MAX, PutTally, to_values
 from paxoskv.recipes.queue.items import Item
-from paxoskv.recipes.queue.run import ItemRun, ItemWork, check_item_work
+from paxoskv.recipes.queue.ready import Ran
+from paxoskv.recipes.queue.run import CURRENT_ITEM, ItemRun, ItemWork, check_item_work
 from paxoskv.recipes.queue.worker import Worker
 from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating_pages, leaving, making
-from paxoskv.sync.job_threads import KEPT, Kept, deferred, in_span, on_main_thread_end, stop_at_exit
+from paxoskv.sync.job_threads import KEPT, Kept, LentThread, deferred, in_span, on_main_thread_end, stop_at_exit
 from paxoskv.sync.store import Lost, Store, asyncio_store
 from paxoskv.sync.tracing import span_of, traced_as
 from paxoskv.sync.work_threads import call_in_thread
@@ -105,7 +107,7 @@ class Queue(Part[aio.Queue]):
         real_thread: under gevent and eventlet, each item gets a real thread instead of a greenlet.
         """
         check_item_work(work, after_run, is_blocking=True)
-        item_work = ItemWork(self._call_of(work, after_run, real_thread), limit, time_limit_s, stop_timeout_s)
+        item_work = ItemWork(work, self._call_of(work, after_run, real_thread), limit, time_limit_s, stop_timeout_s)
         kept = self._kept(stop_timeout_s, real_thread)
         loop = kept.loop
         started: list[Worker] = []  # An interrupt can come between the start and its answer.
@@ -120,6 +122,26 @@ class Queue(Part[aio.Queue]):
                     loop.call(worker.end())
         for worker in started:
             worker.check()
+
+    def run_ready(self, work: Callable[[Item], object], *, until: datetime | None = None) -> int:
+        """For tests: run the ready items in this thread, and return how many have run. See `paxoskv.Queue.run_ready`.
+
+        The work therefore sees what this thread has not committed to its database, as in a `TestCase` of Django.
+        """
+        check_item_work(work, None, is_blocking=True)
+        asked: list[tuple[Item, RunningWork]] = []
+
+        def attempt() -> object:
+            item, running = asked.pop()
+            with CURRENT_ITEM.set(item):
+                return self._attempt(work, item, running)
+
+        def call(item: Item, running: RunningWork) -> Awaitable[Ending]:
+            asked.append((item, running))
+            return lent.call()
+
+        lent: LentThread[Ran] = LentThread(self._aio._kv, attempt)
+        return lent.serve(self._running(), partial(self._aio._run_ready, work, call, until)).result()
 
     def start(
         self,
@@ -137,7 +159,7 @@ class Queue(Part[aio.Queue]):
         items until it calls `start`. In uWSGI's master, each of uWSGI's workers runs them.
         """
         check_item_work(work, after_run, is_blocking=True)
-        checked = ItemWork(self._call_of(work, after_run, real_thread), limit, time_limit_s, stop_timeout_s)
+        checked = ItemWork(work, self._call_of(work, after_run, real_thread), limit, time_limit_s, stop_timeout_s)
 
         def start_here() -> None:
             # Whether runs get threads or greenlets depends on the process that starts them.
@@ -167,14 +189,13 @@ class Queue(Part[aio.Queue]):
         self, work: Callable[[Item], object], after_run: Work | None, real_thread: bool
     ) -> Callable[[Item, RunningWork], Awaitable[Ending]]:
         queue, start = self._aio, start_real_thread if real_thread else work_starter()
-
-        def attempt(item: Item, running: RunningWork) -> object:
-            item._of_run("lost").lost = Lost(item.lost, self)
-            return in_span(span_of(ItemRun._attempt, queue), running, partial(work, item))
-
         return lambda item, running: call_in_thread(
-            queue._kv, queue._what, followed_by(partial(attempt, item, running), after_run), start
+            queue._kv, queue._what, followed_by(partial(self._attempt, work, item, running), after_run), start
         )
+
+    def _attempt(self, work: Callable[[Item], object], item: Item, running: RunningWork) -> object:
+        item._of_run("lost").lost = Lost(item.lost, self)
+        return in_span(span_of(ItemRun._attempt, self._aio), running, partial(work, item))
 
     def _kept(self, stop_timeout_s: float, real_thread: bool) -> Kept:
         loop = self._running()

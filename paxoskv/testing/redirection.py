@@ -13,6 +13,7 @@ from weakref import WeakKeyDictionary
 from paxoskv import sync
 from paxoskv.client.arguments import Endpoint, parse_endpoints
 from paxoskv.client.client import OPENED, REDIRECTIONS, Client
+from paxoskv.client.internals_for_recipes import TEST_NODES
 from paxoskv.client.transport.login import PLAIN, Security
 from paxoskv.client_config.access_fallbacks import ENDPOINTS_VARIABLE
 from paxoskv.launcher.ports import LOOPBACK
@@ -100,6 +101,9 @@ def _begin_in_child(endpoints: str, test_nodes: set[Endpoint]) -> _Inheritance:
 
 def _test_nodes() -> set[Endpoint]:
     return _NODES_OF_PARENT | {endpoint for engine in RUNNING.copy() for endpoint in parse_endpoints(engine.endpoints)}
+
+
+TEST_NODES.append(_test_nodes)
 
 
 def _is_of_application(client: Client) -> bool:

@@ -35,6 +35,7 @@ RECIPES = [
     "Scheduler",
     "Semaphore",
     "Settings",
+    "Tasks",
 ]
 MODULE_NAMES = ["Client", "connect", "node_status", *PARTS, *RECIPES]
 
@@ -74,7 +75,7 @@ def test_blocking_classes_have_the_methods_and_arguments_of_the_asyncio_ones(nam
                 # Blocking work has the caller's thread.
                 expected.remove(("in_thread", inspect.Parameter.KEYWORD_ONLY, True, "bool"))
             found = parameters(getattr(ours, attribute))
-            if call in (aio.Queue.run_forever, aio.Queue.start):  # only blocking work may get a greenlet
+            if issubclass(theirs, aio.Queue) and attribute in ("run_forever", "start"):  # only these may use greenlets
                 assert found.pop()[0] == "real_thread"
             assert found == expected, attribute
             assert not inspect.iscoroutinefunction(getattr(ours, attribute))

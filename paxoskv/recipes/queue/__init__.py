@@ -9,7 +9,8 @@ Where to start reading: `queue`, then `items` (what a consumer receives).
 - Taking: `waiting` waits until something is ready, `claims` claims it, and `removal` removes it. `clock_check`
   notices a wrong date, and `sweep` deletes what is left over.
 - `worker` claims items for as long as a program runs, and `run` calls the work for one of them. `background`
-  keeps a worker for which no caller waits.
+  keeps a worker for which no caller waits, and `ready` takes the worker's place in tests. `plans` lets the work
+  differ from item to item.
 
 `verdicts` decides what becomes of an item that is not done. `last_chance` runs a suspect alone before it is parked, and
 `own_runs` lets work remove its own key.

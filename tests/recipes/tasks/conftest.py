@@ -1,0 +1,3 @@
+"""Fixtures of the tests of tasks."""
+
+from tests.recipes.queue.conftest import either_way as either_way, program as program
