@@ -2,14 +2,18 @@
 
 import tempfile
 import time
+from datetime import timedelta
 from unittest import mock
 
+from django.db import transaction
 from django.test import TestCase
+from django.utils import timezone
 
 import paxoskv.testing
+from shop.backend import queue
 from shop.jobs import jobs, nightly, report
-from shop.management.commands.ship import ship_next_order
 from shop.store import config, kv
+from shop.tasks import ship
 
 
 class ViewTests(TestCase):
@@ -22,13 +26,32 @@ class ViewTests(TestCase):
 
     def test_orders_are_limited_and_shipped(self):
         config.update(orders_max=1)
-        assert [self.client.post("/order/ana").status_code for _ in range(2)] == [201, 403]
-        ship_next_order()
+        with self.captureOnCommitCallbacks(execute=True):
+            assert [self.client.post("/order/ana").status_code for _ in range(2)] == [201, 403]
+        assert queue().run_ready() == 1
         assert [entry.value for entry in kv.scan("shipped/")] == [b"ana"]
 
     def test_a_customer_places_one_order_at_a_time(self):
         with paxoskv.sync.Lock(kv, "carts/ana"):
             assert self.client.post("/order/ana").status_code == 409
+
+
+class TaskTests(TestCase):
+    def setUp(self):
+        self.enterContext(paxoskv.testing.redirect())
+
+    def test_an_order_for_tomorrow(self):
+        tomorrow = timezone.now() + timedelta(days=1)
+        with self.captureOnCommitCallbacks(execute=True):
+            ship.using(run_after=tomorrow).enqueue("ana")
+        assert queue().run_ready() == 0
+        assert queue().run_ready(until=tomorrow) == 1
+
+    def test_nothing_is_shipped_after_a_rollback(self):
+        with self.captureOnCommitCallbacks(execute=True), transaction.atomic():
+            ship.enqueue("ana")
+            transaction.set_rollback(True)
+        assert queue().run_ready() == 0
 
 
 class JobTests(TestCase):
