@@ -26,6 +26,7 @@ from scripts.measure import (
     queues,
     recovery,
     size,
+    task_cost,
     whole_run,
     width,
 )
@@ -239,15 +240,21 @@ def growth_command(
 @main.command("queue")
 @click.option("--row", "texts", multiple=True, metavar="TEXT", help="Repeatable. Only the rows that contain TEXT.")
 @click.option("--rival/--no-rival", "has_rival", default=True, help="Whether PgQueuer takes turns.")
+@click.option("--tasks", "of_tasks", is_flag=True, help="Instead, compare the cost of a task and of a plain item.")
 @beside_option
 @trial_option
 @rounds_option
 @dir_option
 @output_option
-def queue_command(is_trial: bool, rounds: int | None, output: str, **options: Any) -> None:
+def queue_command(of_tasks: bool, is_trial: bool, rounds: int | None, output: str, **options: Any) -> None:
     """Measure a queue with both clients, beside PgQueuer on PostgreSQL with two standbys, in about five minutes."""
     sizes = queues.TRIAL if is_trial else queues.FULL
-    _show(queues.measure(rounds=rounds or queues.ROUNDS, sizes=sizes, **options), output)
+    if not of_tasks:
+        _show(queues.measure(rounds=rounds or queues.ROUNDS, sizes=sizes, **options), output)
+    elif options["texts"] or options["beside"]:
+        raise click.UsageError("--tasks has rows and sides of its own: leave out --row and --beside")
+    else:
+        _show(task_cost.measure(options["parent"], rounds or queues.ROUNDS, sizes.backlog), output)
 
 
 @main.command("large-queues")
