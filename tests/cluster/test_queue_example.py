@@ -1,9 +1,17 @@
-"""The manual's FastAPI service with schedules that its customers choose."""
+"""The examples of the manual's page on tasks and queues."""
 
 import pytest
 
-from tests.manual import shown
+from tests.manual import read, shown
 from tests.support import wait_for
+
+
+def test_the_first_example_puts_the_call_that_the_page_shows(paxoskv_redirect, capsys):
+    exec(shown("docs/queues.md", "def confirm("), example := {})
+    with example["kv"]:
+        assert example["tasks"].run_ready() == 1
+    assert capsys.readouterr().out == "confirming order 7 to ana\n"
+    assert f"`{example['confirm'].call('ana', example['Order'](7)).decode()}`" in read("docs/queues.md")
 
 
 def test_the_example_runs_a_reminder_and_keeps_a_schedule(paxoskv_redirect):
