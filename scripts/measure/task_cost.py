@@ -95,7 +95,7 @@ class Turn:
 
 def measure(parent: Path, rounds: int, backlog: int) -> Table:
     """Return the figures of both sides, which take turns on one cluster."""
-    table = Table({OURS: "task", PLAIN: "plain item"}, title="µs of processor time for each item")
+    table = Table({OURS: OURS, PLAIN: "plain item"}, title="µs of processor time for each task")
     with cluster(parent) as nodes:
         servers = [nodes.pid(node) for node in NODES]
         for number, is_blocking, is_bulk in product(range(rounds), (False, True), (True, False)):
