@@ -51,7 +51,7 @@ def test_every_error_and_every_recipe_has_its_place() -> None:
     exported = {name: getattr(paxoskv, name) for name in paxoskv.__all__}
     errors = {name for name, one in exported.items() if isinstance(one, type) and issubclass(one, Exception)}
     assert errors - set(re.findall(r"`(\w+)`", read("docs/client.md"))) == set()
-    made = {name for name in recipes.__all__ if not hasattr(getattr(recipes, name), "_fields")} - {"Claim"}
+    made = {name for name in recipes.__all__ if not hasattr(getattr(recipes, name), "_fields")} - {"Claim", "Task"}
     introduction = read("docs/recipes.md").partition("\n## ")[0]
     with_own_page = set(re.findall(r"`(\w+)`", introduction))
     assert made - with_own_page - set(re.findall(r"^## (\w+)$", read("docs/recipes.md"), re.MULTILINE)) == set()

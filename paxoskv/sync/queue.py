@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
+from contextvars import copy_context
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -23,7 +24,7 @@ from paxoskv.recipes.base.work import Work, followed_by
 from paxoskv.recipes.queue.batches import BATCH_VALUES_MAX, PutTally, to_values
 from paxoskv.recipes.queue.items import Item
 from paxoskv.recipes.queue.ready import Ran
-from paxoskv.recipes.queue.run import CURRENT_ITEM, ItemRun, ItemWork, check_item_work
+from paxoskv.recipes.queue.run import ItemRun, ItemWork, check_item_work
 from paxoskv.recipes.queue.worker import Worker
 from paxoskv.sync.daemon_thread_exit import staying_awake
 from paxoskv.sync.facade import Attribute, Bound, Part, acquiring, blocking, gathering, iterating_pages, leaving, making
@@ -129,18 +130,14 @@ class Queue(Part[aio.Queue]):
         The work therefore sees what this thread has not committed to its database, as in a `TestCase` of Django.
         """
         check_item_work(work, None, is_blocking=True)
-        asked: list[tuple[Item, RunningWork]] = []
-
-        def attempt() -> object:
-            item, running = asked.pop()
-            with CURRENT_ITEM.set(item):
-                return self._attempt(work, item, running)
+        asked: list[Work] = []
 
         def call(item: Item, running: RunningWork) -> Awaitable[Ending]:
-            asked.append((item, running))
+            # The context tells the work which run it belongs to. A worker's thread gets such a copy too.
+            asked.append(partial(copy_context().run, self._attempt, work, item, running))
             return lent.call()
 
-        lent: LentThread[Ran] = LentThread(self._aio._kv, attempt)
+        lent: LentThread[Ran] = LentThread(self._aio._kv, lambda: asked.pop()())
         return lent.serve(self._running(), partial(self._aio._run_ready, work, call, until)).result()
 
     def start(

@@ -17,8 +17,9 @@ from scripts.measure.queues import THREADS, add
 from scripts.measure.results import OURS, Table
 
 PLAIN = "plain"
-SINGLE_SHARE = 10
-"""Puts of one item take much longer, so their rows have only a tenth of the items."""
+ROUNDS = 9
+SLOWDOWN = 10
+"""Single puts and threads each make an item about so much slower, so their rows have fewer items."""
 
 _ADDRESS = "ana@example.com"
 
@@ -100,7 +101,7 @@ def measure(parent: Path, rounds: int, backlog: int) -> Table:
         servers = [nodes.pid(node) for node in NODES]
         for number, is_blocking, is_bulk in product(range(rounds), (False, True), (True, False)):
             row = f"{'put_all' if is_bulk else 'put'} and run{', blocking' * is_blocking}"
-            items = backlog if is_bulk else backlog // SINGLE_SHARE
+            items = backlog // SLOWDOWN ** (is_blocking + (not is_bulk))
             for side in (OURS, PLAIN) if number % 2 else (PLAIN, OURS):
                 before_s = _used_s(servers)
                 _take(Turn(side, items, is_bulk), nodes.endpoints, is_blocking)

@@ -7,7 +7,7 @@ from datetime import datetime
 
 import pytest
 
-from paxoskv import BadRequest, Park, Queue, Retry, TooLarge, ops, sync
+from paxoskv import BadRequest, LeaseLost, Park, Queue, Retry, TooLarge, ops, sync
 from tests.recipes.queue.programs import after
 from tests.recipes.queue.queues import filled
 
@@ -48,7 +48,7 @@ async def test_the_first_error_is_recorded_and_raised(program, kv, error):
         if item.value == b"bad":
             raise error
 
-    def blocking_run():
+    def blocking_run():  # An exit must not pass through a task.
         with pytest.raises(type(error)) as raised:
             queue.run_ready(work)
         return raised
@@ -151,6 +151,20 @@ async def test_the_blocking_one_calls_the_work_in_the_thread_of_its_caller(node,
     assert await asyncio.to_thread(run) == [(True, sync.Lost)] * 2
 
 
+async def test_work_that_removes_its_own_key_stores_its_result(program, queue, kv):
+    def blocking(item):
+        queue.remove("k")
+        item.then.append(ops.put("done", "yes"))
+
+    async def awaiting(item):
+        await queue.remove("k")
+        item.then.append(ops.put("done", "yes"))
+
+    await program.do(queue.put, "a", key="k", cron="0 * * * *")
+    assert await program.do(queue.run_ready, blocking if program.module is sync else awaiting, until=after(HOUR_S)) == 1
+    assert (await kv.get("done")).value == b"yes"
+
+
 async def test_work_hears_that_its_item_was_removed(kv, other):
     async def work(item):
         began.set()
@@ -161,7 +175,7 @@ async def test_work_hears_that_its_item_was_removed(kv, other):
     running = asyncio.create_task(queue.run_ready(work))
     await began.wait()
     await Queue(other, "name").remove("k")
-    with pytest.raises(Exception, match="its claim was deleted"):
+    with pytest.raises(LeaseLost, match="its claim was deleted"):
         await running
 
 

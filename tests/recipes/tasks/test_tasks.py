@@ -88,7 +88,8 @@ async def test_a_task_can_be_called_directly_and_then_has_no_item(program, tasks
     assert list(inspect.signature(double).parameters) == ["number"]
 
     def after_a_run():
-        tasks.run_ready() if program.module is sync else None
+        if program.module is sync:
+            tasks.run_ready()
         tasks.current_item()
 
     await program.do(tasks.put, double.call(1))
