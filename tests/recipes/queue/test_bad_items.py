@@ -40,7 +40,8 @@ async def tally(kv, queue, number=1):
     return decode((await kv.get(queue._keys.tally(number))).value, Tally).unclaimed()
 
 
-async def test_a_worker_runs_one_suspect_at_a_time_beside_other_items(kv):
+@pytest.mark.parametrize("limit", [2, 8])
+async def test_a_worker_runs_one_suspect_at_a_time_beside_other_items(kv, limit):
     queue, running, seen = await filled(kv, "s", "s", "s", max_attempts=2), [], []
     for _ in range(2):
         await expire(queue, 3)
@@ -49,10 +50,10 @@ async def test_a_worker_runs_one_suspect_at_a_time_beside_other_items(kv):
     async def work(item):
         running.append(item.value)
         seen.append(sorted(running))
-        await asyncio.sleep(1)
+        await asyncio.sleep(1 if item.value == b"s" else 0.3)
         running.remove(item.value)
 
-    await run_for(queue, work, 4, limit=8)
+    await run_for(queue, work, 4, limit=limit)
     assert (await queue.size(), max(seen, key=len)) == (0, [b"new", b"s"])
 
 
@@ -113,9 +114,10 @@ async def test_a_suspect_runs_alone_before_an_expiry_can_park_it(kv, max_attempt
     for _ in range(expiries):
         await expire(queue, 1)
     await queue.put_all(map(str, range(20)))
+    starts = []
 
     async def work(item):
-        assert item.attempts == 1 or item.value == b"suspect"
+        starts.append(item.attempts)
         running.add(item.value)
         if b"suspect" in running:
             beside.update(running)
@@ -124,6 +126,7 @@ async def test_a_suspect_runs_alone_before_an_expiry_can_park_it(kv, max_attempt
 
     await run_for(queue, work, 9, limit=4)
     assert (await queue.size(), await parked(queue), beside) == (0, [], {b"suspect"})
+    assert starts == [expiries + 1, *[1] * 20]  # What was claimed with it could have killed the worker at once.
 
 
 async def test_a_suspect_is_not_to_blame_while_it_waits_and_hung_work_stops_no_worker_for_long(kv):
