@@ -15,7 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from scripts.etcd.tools import Missing
-from scripts.measure import page, postgres_cluster, queue_load, queues, whole_run
+from scripts.measure import page, postgres_cluster, queue_load, queues, task_cost, whole_run
 from scripts.measure.__main__ import main
 from scripts.measure.queue_rig import ITEM_BYTES, drain_rate, paxoskv_queue
 
@@ -131,6 +131,13 @@ def test_a_worker_that_dies_ends_the_measurement_and_its_crew(tmp_path):
         with pytest.raises(click.ClickException, match="stopped after 0 of 1 items"):
             lose_a_worker()
     assert [Path(f"/proc/{pid}").exists() for pid in pids] == [False, False]
+
+
+@pytest.mark.cluster
+def test_a_task_is_compared_with_a_plain_item_in_both_clients(tmp_path):
+    table = task_cost.measure(tmp_path, rounds=1, backlog=200)
+    assert list(table.rows) == [f"{put} and run{client}" for client in ("", ", blocking") for put in ("put_all", "put")]
+    assert all(table.ratio(row, task_cost.PLAIN, "value").median > 0 for row in table.rows)
 
 
 @needs_postgres

@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from paxoskv.errors import BadRequest, InvalidValue
+from paxoskv.errors import BadRequest
 from paxoskv.recipes.queue.plans import CannotRun
 from paxoskv.recipes.tasks.arguments import Arguments
 
@@ -66,5 +66,5 @@ class Task[**P, R]:
         """Return the arguments of an item. This runs the program's validators. Raises: CannotRun."""
         try:
             return self._arguments.decode(_DECODER.decode(value).args)
-        except (InvalidValue, msgspec.DecodeError) as error:
+        except ValueError as error:
             raise CannotRun(f"this worker's task {self.name!r} does not fit the call: {error}") from None

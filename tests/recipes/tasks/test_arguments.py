@@ -216,6 +216,7 @@ def test_a_worker_reads_the_calls_of_a_release_with_other_defaults_and_another_o
         (Point, stored(value=[1, 2, 3]), "cannot read the argument 'value'"),
         (int, b'{"task":"t","args":{"value":1},"priority":1}', "unknown field `priority`"),
         (int, b'{"task":"t","args":[1]}', "Expected `object`"),
+        (int, b'{"task":"t","args":{"\xff":1}}', "does not fit the call"),
         (int, b'{"task":"new"}', "this worker has no task 'new'"),
     ],
 )
