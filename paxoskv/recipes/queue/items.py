@@ -52,7 +52,7 @@ class _Pair(NamedTuple):
 class RunControls:
     """What the work of `run_forever` reaches through its item. then: None once the work has ended."""
 
-    guard: Compare
+    guard: Callable[[], Compare]
     lost: Any
     is_lost: Callable[[], bool]
     then: Writes | None = field(default_factory=list)
@@ -87,7 +87,7 @@ class Item(_Pair):
     @property
     def guard(self) -> Compare:
         """A comparison for transactions and `guarded`. It is true until the claim is lost (P27)."""
-        return self._of_run("guard").guard
+        return self._of_run("guard").guard()
 
     @property
     def lost(self) -> Any:
@@ -117,10 +117,10 @@ class Item(_Pair):
         return self._controls
 
 
-def item_of(queue: bytes, number: int, value: bytes, attempts: int, origin: Origin | None) -> Item:
-    """Return an item with its id, and with the key and the time of its origin. queue: the whole name."""
+def item_of(queue: str, number: int, value: bytes, attempts: int, origin: Origin | None) -> Item:
+    """Return an item with its id, and with the key and the time of its origin. queue: see `Claims.name`."""
     item = Item(number, value, attempts)
-    item.id = f"{quote(queue)}:{number if origin is None else _serial_of(number, origin)}"
+    item.id = f"{queue}:{number if origin is None else _serial_of(number, origin)}"
     if origin is not None:
         item.key, item.due = origin.key, datetime.fromtimestamp(origin.due_s, UTC)
     return item

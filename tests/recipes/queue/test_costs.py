@@ -90,6 +90,20 @@ async def test_in_a_backlog_one_write_ends_the_runs_and_fills_their_places(node,
     assert (await Queue(kv, "name").size(), most_claims) == (0, limit)
 
 
+async def test_runs_that_end_a_few_turns_of_the_loop_apart_share_a_write(node, kv):
+    """So do threads, whose ends reach the loop one after the other."""
+
+    async def work(item):
+        for _ in range(item.number % 3):
+            await asyncio.sleep(0)
+
+    await Queue(kv, "name").put_all(["v"] * 160)
+    node.payloads.clear()
+    async with workers(node, 1, work, limit=16):
+        assert len(node.received("txn") + node.received("acquire")) == 11
+    assert await Queue(kv, "name").size() == 0
+
+
 async def test_a_refused_then_fails_only_its_own_item_and_each_item_has_126_operations(either_way, node, kv):
     async def work(item):
         item.then += [ops.incr("text")] if item.value == b"bad" else [ops.incr("done")] * 126
