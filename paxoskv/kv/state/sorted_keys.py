@@ -5,14 +5,16 @@ Queues and range deletes change hundreds of neighbors at a time. A `SortedList` 
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, filterfalse, pairwise
+from itertools import accumulate, chain, filterfalse, pairwise
 
 CHUNK_KEYS_MAX = 2048
-"""An insertion moves half a chunk, and a count visits each chunk of its interval."""
+"""An insertion moves half a chunk. After a change, the first count of a long interval visits every chunk."""
 CHUNK_KEYS_MIN = 256
 
 _FILTERED_PER_SEARCH = 10
 """The search for one key takes as long as filtering this many."""
+_FEW_CHUNKS = 64
+"""Adding up the sizes of so many chunks takes as long as finding the ends of an interval."""
 
 
 class SortedKeys:
@@ -20,13 +22,15 @@ class SortedKeys:
 
     _chunks: sorted lists, which have at least CHUNK_KEYS_MIN keys unless there is only one.
     _borders: what separates them. `_chunks[n]` has the keys from `_borders[n - 1]` to before `_borders[n]`.
+    _ranks: how many keys come before each chunk, if a count has needed that since the last change.
     """
 
-    __slots__ = ("_borders", "_chunks")
+    __slots__ = ("_borders", "_chunks", "_ranks")
 
     def __init__(self, keys: Iterable[bytes] = ()) -> None:
         self._chunks = [sorted(keys)]
         self._borders: list[bytes] = []
+        self._ranks: list[int] | None = None
         self._balance(0)
 
     def __bool__(self) -> bool:
@@ -39,6 +43,7 @@ class SortedKeys:
         """Add a key that is absent."""
         chunk = self._chunks[number := bisect_right(self._borders, key)]
         insort(chunk, key)
+        self._ranks = None
         if len(chunk) > CHUNK_KEYS_MAX:
             self._balance(number)
 
@@ -47,12 +52,13 @@ class SortedKeys:
         chunk = self._chunks[number := bisect_right(self._borders, key)]
         removed = chunk.pop(bisect_left(chunk, key))
         assert removed == key, f"{key!r} is absent"
+        self._ranks = None
         if len(chunk) < CHUNK_KEYS_MIN and self._borders:
             self._balance(number)
 
     def add_all(self, keys: Sequence[bytes]) -> None:
         """Add sorted keys that are absent."""
-        start = 0
+        start, self._ranks = 0, None
         while start < len(keys):
             number, stop = self._chunk_from(keys, start)
             chunk = self._chunks[number]
@@ -65,7 +71,7 @@ class SortedKeys:
 
     def discard_all(self, keys: Sequence[bytes]) -> None:
         """Remove those of some sorted keys that are present."""
-        start = 0
+        start, self._ranks = 0, None
         while start < len(keys):
             number, stop = self._chunk_from(keys, start)
             _discard(self._chunks[number], keys[start:stop])
@@ -92,7 +98,11 @@ class SortedKeys:
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys an interval has."""
         first, at, last, stop = self._places(start, end)
-        return sum(map(len, self._chunks[first:last])) + stop - at
+        if last - first <= _FEW_CHUNKS:
+            return sum(map(len, self._chunks[first:last])) + stop - at
+        if self._ranks is None:
+            self._ranks = list(accumulate(map(len, self._chunks), initial=0))
+        return self._ranks[last] - self._ranks[first] + stop - at
 
     def every(self, step: int) -> Iterator[bytes]:
         """Yield the first key, and then each one that is `step` places further on."""

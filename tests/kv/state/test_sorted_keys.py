@@ -39,6 +39,7 @@ def change(random, ordered, present):
 def test_every_read_agrees_with_a_sorted_list_after_every_change(seed, chunk_keys_min, monkeypatch):
     monkeypatch.setattr(sorted_keys, "CHUNK_KEYS_MIN", chunk_keys_min)
     monkeypatch.setattr(sorted_keys, "CHUNK_KEYS_MAX", 8 * chunk_keys_min)
+    monkeypatch.setattr(sorted_keys, "_FEW_CHUNKS", 2)
     random = Random(seed)
     ordered = SortedKeys(present := set(some_keys(random)))
     for _ in range(1000):
