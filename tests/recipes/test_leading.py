@@ -255,3 +255,30 @@ async def test_a_candidate_pauses_after_a_failure_and_stops_its_work_when_cancel
     leading.cancel()
     await asyncio.wait([leading])
     assert (leading.cancelled(), stops) == (True, [None])
+
+
+@pytest.mark.parametrize("is_lost", [False, True], ids=["leading", "lost meanwhile"])
+@pytest.mark.parametrize("kind", ["coroutine", "returned coroutine", "start and stop"])
+async def test_a_cancelled_leader_cleans_up_in_peace(kv: aio.Client, kind: str, is_lost: bool) -> None:
+    election, began, seen = Election(kv, "name"), asyncio.Event(), []
+
+    async def clean_up() -> None:
+        seen.append(election.is_lost)
+        if is_lost:
+            await kv.delete(election.key)
+        await asyncio.sleep(5)
+        seen.append(election.is_lost)
+
+    async def work() -> None:
+        try:
+            began.set()
+            await asyncio.Event().wait()
+        finally:
+            await clean_up()
+
+    functions = {"coroutine": [work], "returned coroutine": [lambda: work()], "start and stop": [began.set, clean_up]}
+    leading = asyncio.create_task(election.lead(*functions[kind]))
+    await began.wait()
+    leading.cancel()
+    await asyncio.wait([leading])
+    assert (leading.cancelled(), seen, await election.leader()) == (True, [False, is_lost], None)
