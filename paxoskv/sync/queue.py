@@ -180,7 +180,7 @@ class Queue(Part[aio.Queue]):
         if deferred(staying_awake()(partial(self.stop, timeout_s))):  # The exit waits for a deferred call.
             return False
         self._aio._is_stopped = True
-        return not self._aio._workers or self._running().call(self._aio.stop(timeout_s))
+        return not self._aio._has_workers or self._running().call(self._aio.stop(timeout_s))
 
     def _call_of(
         self, work: Callable[[Item], object], after_run: Work | None, real_thread: bool
@@ -200,18 +200,17 @@ class Queue(Part[aio.Queue]):
         return Kept(loop, stop_timeout_s, self._client_link(), real_thread)
 
     async def _start_in_foreground(self, item_work: ItemWork, kept: Kept, started: list[Worker]) -> None:
-        started.append(worker := self._aio._start_worker(item_work))
-        _keep_until_ended(worker, kept)
+        started.append(_kept_until_ended(self._aio._start_worker(item_work), kept))
 
     async def _start_in_background(self, work: object, item_work: ItemWork, kept: Kept) -> None:
-        if worker := self._aio._background.start(work, partial(self._aio._new_worker, item_work)):
-            _keep_until_ended(worker, kept)
+        self._aio._keep_worker(work, lambda: _kept_until_ended(self._aio._new_worker(item_work), kept))
 
 
-def _keep_until_ended(worker: Worker, kept: Kept) -> None:
+def _kept_until_ended(worker: Worker, kept: Kept) -> Worker:
     """Let the exit stop a worker. Its work refers to the client, which is therefore not collected meanwhile."""
     stop_at_exit(worker, kept)
     worker.task.add_done_callback(lambda _: KEPT.pop(worker))
+    return worker
 
 
 class Claim(Bound[aio.Claim]):

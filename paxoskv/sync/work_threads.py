@@ -14,7 +14,7 @@ from paxoskv.aio import Store
 from paxoskv.client_process import hooks
 from paxoskv.client_process.native_threads import Start, in_thread, start_real_thread, start_thread
 from paxoskv.client_process.safe_logging import Log
-from paxoskv.recipes.base.endings import Ending, failure_of
+from paxoskv.recipes.base.endings import Ending, SignalError, failure_of
 from paxoskv.recipes.base.work import Work, own_thread
 from paxoskv.sync.job_threads import ending_of, wait_for_ending
 
@@ -48,7 +48,7 @@ def _run(work: Work, start: Start) -> Ending:
 
     if _starts_greenlets(start):
         start(interrupt)
-    return Ending(InterruptedError(failure_of(error)))
+    return Ending(SignalError(failure_of(error)))
 
 
 def _starts_greenlets(start: Start) -> bool:

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -195,8 +196,8 @@ def test_only_a_thread_that_was_started_for_the_run_closes_the_connections_of_dj
     scene, library, runner, monkeypatch
 ):
     closed = []
-    connections = SimpleNamespace(close_all=lambda: closed.append(threading.current_thread()))
-    monkeypatch.setitem(sys.modules, "django.db", SimpleNamespace(connections=connections))
+    connection = Mock(allow_thread_sharing=False, close=lambda: closed.append(threading.current_thread()))
+    monkeypatch.setitem(sys.modules, "django.db", Mock(connections=Mock(all=Mock(return_value=[connection]))))
     monkeypatch.setitem(sys.modules, "django.conf", SimpleNamespace(settings=SimpleNamespace(configured=True)))
     assert scene.play(runner, partial(throw, KeyError)) == FAILED
     assert closed == ([] if library is sync and runner in ("job", "lead") else scene.calls)
@@ -230,3 +231,27 @@ def test_after_run_follows_each_item_in_its_thread(node, kv):
     queue.put("v")
     queue.run_forever(lambda _: steps.append(threading.current_thread()), after_run=after_run)
     assert (len(steps), len(set(steps)), queue.size()) == (2, 1, 0)
+
+
+@pytest.mark.parametrize("runner", ["job", "scheduler", "worker"])
+async def test_after_run_follows_a_coroutine_that_a_plain_function_has_returned(node, runner):
+    steps = asyncio.Queue()
+
+    def decorated(*_):
+        return steps.put("work")
+
+    after_run = partial(steps.put_nowait, "after")
+    async with asyncio.timeout(PATIENCE_S), aio.connect(node.endpoint, timeout_s=PATIENCE_S) as kv:
+        job, queue, jobs = (
+            aio.PeriodicJob(kv, "name", **JOB),
+            aio.Queue(kv, "name"),
+            aio.Scheduler(kv, after_run=after_run),
+        )
+        jobs.job("name", **JOB)(decorated)
+        await job.reset()
+        await queue.put("v")
+        run_forever = partial((job if runner == "job" else queue).run_forever, decorated, after_run=after_run)
+        running = asyncio.create_task(jobs.run_forever() if runner == "scheduler" else run_forever())
+        assert [await steps.get(), await steps.get()] == ["work", "after"]
+    await running
+    assert steps.empty()

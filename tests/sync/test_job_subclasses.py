@@ -7,9 +7,13 @@ import pytest
 
 import paxoskv
 from paxoskv import sync
+from tests.support import wait_for
 
 OPTIONS = {"cron": "@yearly", "ttl_s": 60, "max_attempts": 1}
 REMEDY = "would wait for itself: pass the work itself"
+asking_again = pytest.mark.parametrize(
+    "again", [lambda job: job.run(list), lambda job: job.__enter__()], ids=["run", "block"]
+)
 
 
 @pytest.mark.parametrize("wrap", [lambda run: run, partial], ids=["method", "partial"])
@@ -40,12 +44,21 @@ def test_an_overridden_run_is_not_called_and_after_run_follows_the_work(kv):
     assert seen == ["work", "after"]
 
 
-@pytest.mark.parametrize("again", [lambda job: job.run(list), lambda job: job.__enter__()], ids=["run", "block"])
+@asking_again
 def test_blocking_work_that_asks_for_its_own_job_fails_with_the_remedy(kv, again):
     job = sync.PeriodicJob(kv, "name", **OPTIONS)
     job.reset()
     job.run_forever(lambda: again(job), after_run=job.stop)
     assert "already runs with the job's lock" in job.last_run().error
+
+
+@asking_again
+def test_the_work_of_a_scheduler_that_asks_for_its_own_job_fails_with_the_remedy(kv, again):
+    jobs = sync.Scheduler(kv)
+    jobs.job("name", **OPTIONS)(lambda: again(jobs["name"]))
+    jobs["name"].reset()
+    with jobs:
+        assert "already runs with the job's lock" in wait_for(jobs["name"].last_run).error
 
 
 async def test_a_coroutine_that_asks_for_its_own_job_fails_with_the_remedy(node):

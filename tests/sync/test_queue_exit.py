@@ -97,3 +97,21 @@ paxoskv.recipes.queue.worker.Worker._stop_timeout_s = property(lambda _: 0, lamb
     subprocess.run(command, capture_output=True, timeout=100, check=True)
     with (claim := queue.claim(0)) as item:
         assert (item.attempts, claim._aio._taken.tally) == (2, Tally(stopped=1))
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_an_item_whose_greenlet_is_hit_by_a_signal_counts_as_expired(node, kv, library):
+    queue = sync.Queue(kv, "name")
+    queue.put("running")
+    end = """
+signal.signal(15, lambda *_: sys.exit(7))
+paxoskv.sync.Queue(kv, "name", ttl_s=60, retry_delay_s=600).start(lambda _: signal.raise_signal(15))
+time.sleep(90)
+"""
+    command = [sys.executable, "-c", patching(library) + PROGRAM + end, node.endpoint]
+    assert subprocess.run(command, capture_output=True, timeout=100, check=False).returncode == 7
+    with pytest.raises(TimeoutError):
+        queue.get(0)
+    node.store.pass_time(601)
+    with (claim := queue.claim(60)):
+        assert claim._aio._taken.tally == Tally(expired=1)

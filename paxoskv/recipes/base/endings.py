@@ -25,6 +25,10 @@ class Outcome(NamedTuple):
     is_interrupt: bool = False
 
 
+class SignalError(InterruptedError):
+    """A signal's handler has ended the greenlet of a run, and its interrupt was passed on to the program."""
+
+
 RETURNED = Ending()
 _DONE = Outcome("", None)
 

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any
 
 from paxoskv.client_process import native_threads
+from paxoskv.client_process.caller_identity import BLOCKED, SERVING
 from paxoskv.client_process.native_threads import Start, is_main_thread, patched_eventlet, patched_gevent, start_thread
 from paxoskv.client_process.safe_logging import Log
 from paxoskv.recipes.base.endings import RETURNED, Ending, cancelled
@@ -41,7 +42,7 @@ def check_work(work: object, *, is_blocking: bool = False) -> None:
 
 
 def check_after_run(after_run: Work | None) -> None:
-    """Refuse a function that `followed_by` could not call. Raises: TypeError."""
+    """Refuse a function that could not be called after a run. Raises: TypeError."""
     if inspect.iscoroutinefunction(after_run):
         raise TypeError("after_run is called in the thread of the work, so it cannot be an `async def` function")
     if after_run is not None:
@@ -53,33 +54,28 @@ def is_plain(work: Callable[..., object]) -> bool:
     return not inspect.iscoroutinefunction(work)
 
 
-def followed_by(work: Work, after_run: Work | None) -> Work:
-    """Return work that calls `after_run` at its end. An error of that is logged, and does not change the outcome."""
-    if after_run is None:
-        return work
-
-    def clean_up() -> None:
+def _clean_up(after_run: Work | None) -> None:
+    """Call `after_run`, if there is one. Its error is logged, and does not change the outcome."""
+    if after_run is not None:
         try:
             after_run()
         except Exception:
             log.exception("after_run failed")
 
-    def plain() -> object:
+
+# Blocking work
+
+
+def followed_by(work: Work, after_run: Work | None) -> Work:
+    """Return blocking work that calls `after_run` at its end."""
+
+    def both() -> object:
         try:
             return work()
         finally:
-            clean_up()
+            _clean_up(after_run)
 
-    async def awaited() -> None:
-        try:
-            await call_on_loop(work)
-        finally:
-            clean_up()
-
-    return plain if is_plain(work) else awaited
-
-
-# Blocking work
+    return work if after_run is None else both
 
 
 def call_here(work: Work) -> Ending:
@@ -137,14 +133,35 @@ def own_thread[T](run: Callable[[], T], start: Start = start_thread) -> asyncio.
     return native_threads.in_thread(run_and_close, start)
 
 
+def is_own_thread_calling() -> bool:
+    """Whether the present call of the blocking client comes from a thread that paxoskv has started."""
+    serving = SERVING.get()
+    return serving is not None and serving[0] is BLOCKED.get()
+
+
 def _close_django_connections() -> None:
     """Close the connections that Django has opened for this thread. Otherwise only the garbage collector would."""
-    connections = getattr(sys.modules.get("django.db"), "connections", None)
-    if connections is not None and sys.modules["django.conf"].settings.configured:
+    django = sys.modules.get("django.db")
+    if django is not None and hasattr(django, "connections") and sys.modules["django.conf"].settings.configured:
         try:
-            connections.close_all()
+            for connection in django.connections.all(initialized_only=True):
+                if _is_own(connection, django.DatabaseError):
+                    connection.close()
         except Exception:
             log.exception("Django's connections could not be closed after a run")
+
+
+def _is_own(connection: Any, refusal: type[Exception]) -> bool:
+    """Whether a connection of Django serves only this thread or greenlet.
+
+    If Django was imported before gevent's patches, as by `gunicorn --preload`, all greenlets see the same connections.
+    Closing that of a view would roll back its transaction.
+    """
+    try:
+        connection.validate_thread_sharing()
+    except refusal:
+        return False
+    return not connection.allow_thread_sharing
 
 
 async def outwait(thread: asyncio.Future[Any], is_abandoned: Callable[[], object]) -> None:
@@ -157,21 +174,34 @@ async def outwait(thread: asyncio.Future[Any], is_abandoned: Callable[[], object
 # Work of the asyncio client
 
 
-async def call_from_loop(work: Work, in_thread: bool, is_abandoned: Callable[[], object] = bool) -> Ending:
+async def call_from_loop(
+    work: Work, in_thread: bool, is_abandoned: Callable[[], object] = bool, after_run: Work | None = None
+) -> Ending:
     """Call work as a `Call` does, and await its result on this loop if that is possible.
 
     is_abandoned: whether a cancelled call should no longer wait for the thread.
+    after_run: called where the work ends, which is on the loop if it has returned something to await.
     """
+
+    def begin() -> object:
+        result = None
+        try:
+            return (result := work())
+        finally:
+            if not inspect.isawaitable(result):
+                _clean_up(after_run)
+
+    result = None
     try:
         if in_thread:
-            await outwait(thread := own_thread(work), is_abandoned)
+            await outwait(thread := own_thread(begin), is_abandoned)
             if not thread.done():
                 return cancelled(is_abandoned=True)
             if (error := thread.exception()) is not None:
                 return Ending(_with_remedies(error))
             result = thread.result()
         else:
-            result = work()
+            result = begin()
         if not inspect.isawaitable(result):
             _refuse_generator(result)
             return RETURNED  # No cancellation can have cut a plain function short.
@@ -184,6 +214,9 @@ async def call_from_loop(work: Work, in_thread: bool, is_abandoned: Callable[[],
         # asyncio itself lets only these two errors end a program.
         is_interrupt = isinstance(error, KeyboardInterrupt | SystemExit) and is_main_thread()
         return Ending(error, is_interrupt, _is_cancelling())
+    finally:
+        if inspect.isawaitable(result):
+            _clean_up(after_run)
     return Ending(was_cut_short=True) if _is_cancelling() else RETURNED
 
 

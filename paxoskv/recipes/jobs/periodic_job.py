@@ -24,7 +24,7 @@ from paxoskv.client.lease import GIVE_UP_S
 from paxoskv.client.ops import Compare
 from paxoskv.client.store import Store
 from paxoskv.client.tracing.decorators import traced, without_spans
-from paxoskv.client_process.caller_identity import Holder
+from paxoskv.client_process.caller_identity import Holder, present_holders
 from paxoskv.client_process.safe_logging import Log
 from paxoskv.errors import GuardFailed, InvalidValue, LeaseLost, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
 from paxoskv.internal.untrusted_input import prose
@@ -36,7 +36,15 @@ from paxoskv.recipes.base.retry import RETRY_S, asking, through_refusals, until
 from paxoskv.recipes.base.schedules import Span, to_schedule
 from paxoskv.recipes.base.stoppable import STOP_S, is_stopping
 from paxoskv.recipes.base.wait_queue import QueuePosition, directory
-from paxoskv.recipes.base.work import Call, Work, call_from_loop, check_after_run, check_work, followed_by, is_plain
+from paxoskv.recipes.base.work import (
+    Call,
+    Work,
+    call_from_loop,
+    check_after_run,
+    check_work,
+    is_own_thread_calling,
+    is_plain,
+)
 from paxoskv.recipes.jobs import decisions
 from paxoskv.recipes.jobs.attempt_runner import RunningAttempt
 from paxoskv.recipes.jobs.records import Records
@@ -133,7 +141,7 @@ class PeriodicJob(Holding):
         """
         check_work(work)
         check_after_run(after_run)
-        call = self._call_of(followed_by(work, after_run), in_thread=in_thread)
+        call = self._call_of(work, in_thread=in_thread, after_run=after_run)
         if (interrupt := await self._timetable_of(call).run()) is not None:
             raise interrupt
 
@@ -240,8 +248,10 @@ class PeriodicJob(Holding):
             )
 
     async def _acquire(self, me: Holder, limit_s: float | None, blocking: bool) -> bool:
+        # A scheduler's thread works for the holder. A task or a thread that the work has started may wait for the run.
+        callers = list(present_holders()) if is_own_thread_calling() else [me]
         for place, turn in self._turns.items():
-            if blocking and turn.running is not None and (place.holder is me or turn.running.is_calling):
+            if blocking and turn.running is not None and (place.holder in callers or turn.running.is_calling):
                 raise RuntimeError(
                     f"the work of {self._what} already runs with the job's lock, and would wait for itself: pass the"
                     " work itself to `run` or `run_forever`, and not a function that calls `run` or enters the job"
@@ -250,8 +260,10 @@ class PeriodicJob(Holding):
 
     # Both clients and the command line run their work through the following methods.
 
-    def _call_of(self, work: Work, *, in_thread: bool, is_abandoned: Callable[[], object] = bool) -> Call:
-        return partial(call_from_loop, work, in_thread and is_plain(work), is_abandoned)
+    def _call_of(
+        self, work: Work, *, in_thread: bool, is_abandoned: Callable[[], object] = bool, after_run: Work | None = None
+    ) -> Call:
+        return partial(call_from_loop, work, in_thread and is_plain(work), is_abandoned, after_run)
 
     def _timed(self, call: Call, held: Held | None = None) -> Timed:
         return Timed(self._name, self._schedule, partial(self._attempt, call, held, is_scheduled=True), self._tell)

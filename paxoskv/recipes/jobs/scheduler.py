@@ -17,7 +17,7 @@ from paxoskv.errors import BadRequest
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.recipes.base.stoppable import STOP_S, is_cancelled
 from paxoskv.recipes.base.wait_queue import to_store
-from paxoskv.recipes.base.work import Call, Work, check_after_run, check_work, followed_by
+from paxoskv.recipes.base.work import Call, Work, check_after_run, check_work
 from paxoskv.recipes.jobs.periodic_job import PeriodicJob
 from paxoskv.recipes.jobs.timetable import Timed, Timetable
 
@@ -135,7 +135,7 @@ class Scheduler:
     def _call_of(self, job: PeriodicJob, work: Work, *, real_thread: bool) -> Call:
         check_work(work)
         # Only the end of the event loop cancels a scheduler's timetable, and a hung thread must not prevent that end.
-        return job._call_of(followed_by(work, self._after_run), in_thread=True, is_abandoned=is_cancelled)
+        return job._call_of(work, in_thread=True, is_abandoned=is_cancelled, after_run=self._after_run)
 
 
 async def _keep(timetable: Timetable) -> None:
