@@ -1,4 +1,5 @@
 """Each use of the blocking client works in each host: in a view, in a job, and in that job while the host stops.
+The stop also waits for the item that a started queue runs.
 
 The servers run the manual's project. `PAXOSKV_LONG_TESTS=1 pytest tests/hosts` runs the whole table.
 """
@@ -57,7 +58,7 @@ def program(before: str = "", main: str = "script()", stop: int | None = None) -
 
 GEVENT = "import gevent.monkey; gevent.monkey.patch_all()"
 EVENTLET = "import eventlet; eventlet.monkey_patch()"
-FOREGROUND = {"main": "view(); jobs.run_forever()", "stop": signal.SIGTERM}
+FOREGROUND = {"main": "view(); start(); jobs.run_forever()", "stop": signal.SIGTERM}
 DAEMON = "call(); os.fork() and os._exit(0); os.setsid(); os.closerange(3, 256); os.close(0); script()"
 GUNICORN = "gunicorn -b 127.0.0.1:PORT --timeout 600 --graceful-timeout 600 --no-control-socket"
 UWSGI = shown("uwsgi --module").replace("\\\n", "").replace("8000", "PORT")
@@ -111,6 +112,8 @@ def write_project(root: Path, host: Host) -> None:
     if "--preload" in host.command:
         wsgi.write_text(wsgi.read_text().replace("jobs.start()", ""))
         (root / "gunicorn.conf.py").write_text(shown("post_worker_init"))
+    for path in (*root.glob("mysite/*.py"), *root.glob("gunicorn.conf.py")):
+        path.write_text(path.read_text().replace("import jobs", "import start as begin").replace("jobs.start", "begin"))
 
 
 @pytest.mark.parametrize("name", [one if one in SAMPLE else pytest.param(one, marks=pytest.mark.long) for one in HOSTS])
@@ -128,7 +131,9 @@ def test_each_use_works_and_the_stop_is_orderly(name, tmp_path, ports, monkeypat
         wait_for((tmp_path / "view").exists)
         job = sync.PeriodicJob(kv, "job", cron="@yearly")
         job.reset()
+        (items := sync.Queue(kv, "items")).put("v")
         wait_for((tmp_path / "job").exists)
+        wait_for((tmp_path / "item").exists)
         if host.stop:
             process.send_signal(host.stop)
         assert process.wait(60) == host.exit_code
@@ -138,9 +143,10 @@ def test_each_use_works_and_the_stop_is_orderly(name, tmp_path, ports, monkeypat
             errors = json.loads((tmp_path / place).read_text())
             assert [use for use in errors if errors[use]] == [], place + "".join(errors.values())
         assert (job.is_done(job.period), job.contenders(), sync.Lock(kv, "kept").contenders()) == (True, [], [])
+        assert (kv.get("ended").value, items.size()) == (b"1", 0)
         assert not TRACEBACK.search((tmp_path / "log").read_text())
         if "--master" in host.command:
-            assert job.last_run().pid != process.pid
+            assert process.pid not in (job.last_run().pid, int(kv.get("begun").value))
 
 
 FROZEN = """

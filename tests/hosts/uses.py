@@ -1,4 +1,4 @@
-"""What an application does in a view and in a job. This file replaces `shop/jobs.py` of the manual's project."""
+"""What an application does in a view, a job and an item. This file replaces `shop/jobs.py` of the manual's project."""
 
 import asyncio
 import concurrent.futures
@@ -18,6 +18,7 @@ import paxoskv
 
 kv = paxoskv.sync.connect(timeout_s=60)
 jobs = paxoskv.sync.Scheduler(kv, stop_timeout_s=90)
+items = paxoskv.sync.Queue(kv, "items", ttl_s=60)
 kept = paxoskv.sync.Lock(kv, "kept", ttl_s=600)
 
 
@@ -94,9 +95,23 @@ def work():
     try_all("stopping job")
 
 
-def script():
-    """Act as a program whose main thread ends while the job runs."""
+def on_item(item):
+    kv.put("begun", str(os.getpid()))
+    Path("item").touch()
+    while not (all(worker.stopping.is_set() for worker in items._aio._workers.copy()) or threading._SHUTTING_DOWN):
+        time.sleep(0.05)
+    time.sleep(0.3)
+    item.then.append(paxoskv.ops.incr("ended"))
+
+
+def start():
     jobs.start()
+    items.start(on_item, stop_timeout_s=90)
+
+
+def script():
+    """Act as a program whose main thread ends while the job and the item run."""
+    start()
     view()
-    while not Path("job").exists():
+    while not (Path("job").exists() and Path("item").exists()):
         time.sleep(0.05)
