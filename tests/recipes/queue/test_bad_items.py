@@ -55,6 +55,7 @@ async def test_a_worker_runs_one_suspect_at_a_time_beside_other_items(kv, limit)
 
     await run_for(queue, work, 4, limit=limit)
     assert (await queue.size(), max(seen, key=len)) == (0, [b"new", b"s"])
+    assert max(values.count(b"s") for values in seen) == 1
 
 
 async def test_the_fifth_expiry_parks_an_item(kv):
