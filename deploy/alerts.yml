@@ -155,8 +155,8 @@ groups:
         for: 3m
         labels: {severity: warning}
         annotations:
-          summary: 'a queue has parked items, or due items that no worker takes'
-          description: '`paxoskv doctor` names it. If items are overdue, start, upgrade or add workers. `paxoskv queues list NAME --parked` shows why items are parked. Requeue or discard them.'
+          summary: 'a queue has lost its workers, or has parked or failing items, a hung run or an unreadable schedule'
+          description: 'The `state` label says which, and `paxoskv doctor` names the queue. If items are overdue, start or upgrade workers. `paxoskv queues list NAME --items` shows the errors of items.'
       - alert: PaxoskvRequestsFail
         expr: 'sum by (job, outcome) (rate(paxoskv_server_client_requests_total{outcome!~"ok|compacted|future_revision"}[5m])) > 1'
         for: 5m

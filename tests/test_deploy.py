@@ -18,6 +18,7 @@ import pytest
 import yaml
 
 from paxoskv.cli.app import root
+from paxoskv.kv.recipe_keys.queue_reports import ALARMS
 from paxoskv.node.config import NodeConfig, load, settings
 from paxoskv.node.runtime.exits import JOURNAL_FAILED, NOT_YET, QUARANTINED, USAGE
 from scripts.deploy import machine, systemd
@@ -140,6 +141,33 @@ def test_prometheus_takes_the_alarms_and_the_example_in_their_head(tmp_path: Pat
     assert (job["job_name"], job["scheme"], job["tls_config"]) == ("paxoskv", "https", {"ca_file": str(authority)})
     (tmp_path / "prometheus.yml").write_text(yaml.safe_dump({"rule_files": [str(DEPLOY / "alerts.yml")]}) + scraping)
     assert f"{alerts.count('- alert: ')} rules found" in promtool("check", "config", "prometheus.yml", cwd=tmp_path)
+
+
+def test_the_alert_about_queues_fires_for_each_trouble_that_the_leader_reports(tmp_path: Path) -> None:
+    """The follower is cut off, so all its queues seem to stand still."""
+    series = [
+        {"series": f'paxoskv_server_is_leader{{job="paxoskv",instance="{node}"}}', "values": f"{leads}x20"}
+        for node, leads in (("leader", 1), ("follower", 0))
+    ] + [
+        {"series": f'paxoskv_queues_with_items{{job="paxoskv",instance="{node}",state="{state}"}}', "values": values}
+        for node, values in (("leader", "0x10 1x10"), ("follower", "1x20"))
+        for state in ALARMS
+    ]
+    told = annotations("QueueInTrouble")
+    alerts = [
+        {"exp_labels": {"severity": "warning", "job": "paxoskv", "state": state}, "exp_annotations": told}
+        for state in ALARMS
+    ]
+    checks = [
+        {"eval_time": when, "alertname": "PaxoskvQueueInTrouble", "exp_alerts": expected}
+        for when, expected in (("10m", []), ("15m", alerts))
+    ]
+    test = {
+        "rule_files": [str(DEPLOY / "alerts.yml")],
+        "tests": [{"interval": "1m", "input_series": series, "alert_rule_test": checks}],
+    }
+    (tmp_path / "test.yml").write_text(yaml.safe_dump(test))
+    promtool("test", "rules", "test.yml", cwd=tmp_path)
 
 
 def test_the_alarms_about_certificates_go_off_in_time(tmp_path: Path) -> None:

@@ -136,6 +136,11 @@ def shown_user(name: str, existing: Container[str] = ()) -> str:
     return name if ":" not in name or name in existing else f"{name.partition(':')[0]}:***"
 
 
+def cut(text: str, chars_max: int) -> str:
+    """Return a text of at most so many characters. If its end is missing, the last one says so."""
+    return text if len(text) <= chars_max else f"{text[: chars_max - 1]}…"
+
+
 def prose(text: str) -> str:
     """Return an untrusted message as one line of limited length."""
     short = text if len(text) <= PROSE_CHARS_MAX else f"{text[:PROSE_CHARS_MAX]}... ({len(text)} characters)"

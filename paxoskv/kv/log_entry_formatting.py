@@ -71,6 +71,8 @@ def _phrase(command: command_schema.Command) -> str:
         case command_schema.Exchange(key=key, ends=ends, periods=periods, count=count, lease=lease):
             asked = f"exchange {_shown(key)}, end {len(ends)} claims, pick {count + len(periods)} items"
             return asked + (f", lease {lease}" if lease else "")
+        case command_schema.Amend(key=key, action=action, names=names):
+            return f"amend {_shown(key)}, {('requeue', 'discard', 'pause', 'resume')[action]}, {len(names)} names"
         case command_schema.AuthCommand(action=(kind, *fields)):
             return _ACTIONS[kind].format(*map(_shown, fields))
     named = {name: field for name, field in asdict(command).items() if field and name not in _UNTOLD}

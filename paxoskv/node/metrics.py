@@ -14,15 +14,15 @@ from itertools import product
 from typing import Any, NamedTuple
 
 from paxoskv.internal.histogram import Histogram
-from paxoskv.kv.recipe_keys.jobs import State
-from paxoskv.kv.recipe_keys.queue_reports import Trouble
 from paxoskv.net import protocol
 from paxoskv.net.peers.link import PeerLink
 from paxoskv.net.tls.certificate_lifetimes import Lifetime
 from paxoskv.node.client_services import Service
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.peers.mesh import Mesh
-from paxoskv.node.reads import job_lookup, queue_lookup
+from paxoskv.node.reads import job_lookup, queue_census
+from paxoskv.node.reads.job_lookup import JobCensus
+from paxoskv.node.reads.queue_census import QueueCensus
 from paxoskv.node.runtime.certificate_reload import Credentials
 from paxoskv.node.state.checkpointer import Checkpointer
 from paxoskv.node.status.activity_samples import ActivitySamples, Footprint, footprint
@@ -57,25 +57,27 @@ class Metrics:
     credentials: Credentials | None
     status: Mapping[str, Any] = field(default_factory=dict)  # this and the footprint: as of the last measurement
     footprint: Footprint = field(default_factory=Footprint)
-    job_counts: Mapping[State, int] = field(default_factory=dict)
-    queue_counts: Mapping[Trouble, int] = field(default_factory=dict)
+    jobs: JobCensus = field(default_factory=lambda: JobCensus({}, []))
+    queues: QueueCensus = field(default_factory=QueueCensus)
     recount_s: float = 0.0
     recount_queues_s: float = 0.0
 
-    async def count_jobs(self) -> Mapping[State, int]:
-        """Return how many jobs are in each state."""
+    async def count_jobs(self) -> JobCensus:
+        """Return the states of all jobs."""
         if time.monotonic() >= self.recount_s:
-            self.job_counts = await self.service.scheduler.scans.run(job_lookup.count(self.service.engine.machine))
-            self.recount_s = time.monotonic() + sum(self.job_counts.values()) // COUNTED_PER_S
-        return self.job_counts
+            self.jobs = await self.service.scheduler.scans.run(job_lookup.count(self.service.engine.machine))
+            self.recount_s = time.monotonic() + sum(self.jobs.counts.values()) // COUNTED_PER_S
+        return self.jobs
 
-    async def count_queues(self) -> Mapping[Trouble, int]:
-        """Return how many queues have each kind of trouble."""
+    async def count_queues(self) -> QueueCensus:
+        """Return the backlogs and the trouble of all queues."""
         if time.monotonic() >= self.recount_queues_s:
-            machine, times = self.service.engine.machine, self.service.timekeeper.times
-            self.queue_counts = await self.service.scheduler.scans.run(queue_lookup.count(machine, times))
-            self.recount_queues_s = time.monotonic() + len(machine.store.recipes.queue_marks) // COUNTED_PER_S
-        return self.queue_counts
+            counting = queue_census.count(
+                self.service.engine.machine, self.service.timekeeper, self.config.metrics_queues
+            )
+            self.queues = await self.service.scheduler.scans.run(counting)
+            self.recount_queues_s = time.monotonic() + self.queues.work // COUNTED_PER_S
+        return self.queues
 
     async def measure(self) -> dict[Metric, Any]:
         """Return a copy of all values as they are now."""
@@ -340,15 +342,29 @@ METRICS = (
         "jobs",
         GAUGE,
         "Periodic jobs.",
-        lambda source: {(state,): count for state, count in source.job_counts.items()},
+        lambda source: {(state,): count for state, count in source.jobs.counts.items()},
         ("state",),
     ),
     Metric(
         "queues_with_items",
         GAUGE,
-        "Queues that have parked items, or waiting items that have been due for a minute.",
-        lambda source: {(trouble,): count for trouble, count in source.queue_counts.items()},
+        "Queues with parked, overdue or failing items, hung runs or unreadable schedules.",
+        lambda source: {(trouble,): count for trouble, count in source.queues.alarms().items()},
         ("state",),
+    ),
+    Metric(
+        "queue_ready_items",
+        GAUGE,
+        "Items that a worker could take now. The empty name stands for all queues that metrics_queues does not name.",
+        lambda source: {(name,): backlog.ready for name, backlog in source.queues.backlogs.items()},
+        ("queue",),
+    ),
+    Metric(
+        "queue_oldest_ready_seconds",
+        GAUGE,
+        "Age of the oldest of those items.",
+        lambda source: {(name,): backlog.oldest_s for name, backlog in source.queues.backlogs.items()},
+        ("queue",),
     ),
     Metric("loop_stalls_total", COUNTER, "Event loop stalls.", _of_status("loop_stalls")),
     Metric(

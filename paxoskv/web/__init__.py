@@ -11,7 +11,8 @@ Where to start reading: `server` (the port) and `routes`.
 - The page: `page` (its API), `files` (HTML and scripts).
 - Its reads: `read_requests` (parsing), `local_reads` (permissions), `history`, `lock_and_lease_lists`,
   `busiest_clients`.
-- Formatting: `entry_encoding`.
+- One queue: `queue_requests`, which reach the store through `queue_access`.
+- Formatting: `entry_encoding`, `queue_roles`.
 - Logins and changes: `logins`, `key_edits`.
 
 The port also serves `paxoskv.etcd`: `server` finds the gRPC connections, and `etcd_json_gateway` translates JSON.

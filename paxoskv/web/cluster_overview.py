@@ -12,7 +12,7 @@ from paxoskv.diagnosis import problems
 from paxoskv.diagnosis.survey import ASK_TIMEOUT_S_MAX, Survey, answered, as_member, ask_one, silent
 from paxoskv.kv.recipe_keys.job_reports import BAD_STATES
 from paxoskv.kv.recipe_keys.jobs import State
-from paxoskv.kv.recipe_keys.queue_reports import Trouble
+from paxoskv.kv.recipe_keys.queue_reports import NOUNS, Trouble
 from paxoskv.node.api import NodeApi
 from paxoskv.web.logins import Logins
 
@@ -119,7 +119,7 @@ def _queue_problems(queues: Mapping[Trouble, int]) -> list[problems.Problem]:
     for trouble, count in queues.items():
         if count:
             subject = "1 queue has" if count == 1 else f"{count:,} queues have"
-            found.append(problems.Problem(problems.WARNING, f"{subject} {trouble} items", ""))
+            found.append(problems.Problem(problems.WARNING, f"{subject} {NOUNS[trouble]}", ""))
     return found
 
 

@@ -53,6 +53,13 @@ def may_change(node: NodeApi, caller: Caller, key: bytes) -> bool:
     return user is not None and rights.allows_all(user, ((READ, key, end), (WRITE, key, end)))
 
 
+def check_writer(node: NodeApi, caller: Caller, start: bytes, end: bytes) -> None:
+    """Refuse a user who may not write some keys. A change also reads them, and would else be refused as a read."""
+    rights = node.state.rights
+    if rights.is_enforced and not rights.allows(node.user_of(caller), WRITE, start, end):
+        raise node.denial(caller, (WRITE, start, end), "write")
+
+
 async def change(
     node: NodeApi,
     caller: Caller,
@@ -89,6 +96,7 @@ async def delete_folder(node: NodeApi, caller: Caller, prefix: bytes, revision: 
     Raises: Changed, Refusal.
     """
     end = protocol.prefix_end(prefix)
+    check_writer(node, caller, prefix, end)
     seen = [] if revision is None else [(MODIFIED, LESS, prefix, end, revision + 1)]
     return (await _if_as_seen(node, caller, seen, delete_range(prefix, end))).revision
 
@@ -96,6 +104,7 @@ async def delete_folder(node: NodeApi, caller: Caller, prefix: bytes, revision: 
 async def change_job(node: NodeApi, caller: Caller, name: bytes, action: Action, schedule: str | None) -> int:
     """Pause, resume, rerun or forget a job, and return the revision. Raises: Changed, NotPossible, Refusal."""
     folder = name + FOLDER, protocol.prefix_end(name + FOLDER)
+    check_writer(node, caller, *folder)
     job = job_lookup.read(node.reader.listing(caller, *folder).view, name)
     writes = job.writes(action, schedule)
     seen: list[Compare] = [(MODIFIED, LESS, *folder, node.state.revision + 1)]

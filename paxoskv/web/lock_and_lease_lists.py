@@ -9,9 +9,13 @@ from msgspec.structs import asdict
 from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.command_schema import Origin
+from paxoskv.kv.key_records import VALUE
 from paxoskv.kv.permissions import Permissions
+from paxoskv.kv.queues.records import Origin as ItemOrigin, decode
 from paxoskv.kv.recipe_keys.job_runs import LAST, JobRun
 from paxoskv.kv.recipe_keys.lock_holders import VALUE_BYTES, HolderOrWaiter
+from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, QueueLayout, end_of
+from paxoskv.kv.recipe_keys.queue_reports import QueueReport
 from paxoskv.kv.state.leases import LeaseView
 from paxoskv.node.reads import job_lookup as stored_jobs, queue_lookup
 from paxoskv.node.reads.lock_holder_lookup import HolderLookup
@@ -84,6 +88,9 @@ def locks(prefix: bytes, after: bytes, text: str) -> Work:
         for line in lines:
             holders = [_party(state, party) for party in line.parties[:SHOWN_MAX] if party.is_holder]
             waiters = [party for party in line.parties if not party.is_holder][:SHOWN_MAX]
+            if line.kind == "queue":
+                for holder, party in zip(holders, line.parties, strict=False):
+                    holder["item"] = _claimed_item(state, QueueLayout(line.name + DIRECTORY), party.key)
             counts = {"holding": line.holding, "waiting": line.waiting}
             described.append({"name": name(line.name), "kind": line.kind, **identity(line.name), **counts})
             described[-1] |= {"holders": holders, "waiters": [_party(state, party) for party in waiters]}
@@ -112,18 +119,24 @@ def jobs(prefix: bytes, after: bytes, text: str) -> Work:
     return work
 
 
-def queues(prefix: bytes, after: bytes, text: str) -> Work:
-    """Return the work that lists queues in the same way."""
+def queues(prefix: bytes, after: bytes, text: str, only_trouble: bool) -> Work:
+    """Return the work that lists queues in the same way, or only those that are in trouble."""
 
     def work(state: State) -> Steps[dict[str, Any]]:
-        reports, following = yield from queue_lookup.page(state.view, prefix, after, folded(text.encode()))
+        wanted = folded(text.encode())
+        reports, following = yield from queue_lookup.page(state.view, prefix, after, wanted, only_trouble)
         described = []
         for report in reports:
-            described.append({**asdict(report), "name": name(report.name), **identity(report.name)})
+            described.append(described_queue(report))
             yield
         return {"queues": described, "next": following and to_id(following), "mark": None}
 
     return work
+
+
+def described_queue(report: QueueReport) -> dict[str, Any]:
+    """Return the QUEUE that `page` describes."""
+    return {**asdict(report), "name": name(report.name), **identity(report.name), "troubles": report.troubles}
 
 
 def _run(run: JobRun) -> dict[str, Any]:
@@ -143,6 +156,20 @@ def _party(state: State, party: HolderOrWaiter) -> dict[str, Any]:
         "left_ms": party.left_ms,
         "modified": party.modified,
         "may_change": may_change(state.node, state.view.caller, party.key),
+    }
+
+
+def _claimed_item(state: State, keys: QueueLayout, claim: bytes) -> dict[str, Any] | None:
+    """Describe the item of a claim, as far as the visitor may read it."""
+    if (number := keys.number_of(claim)) is None:
+        return None
+    may_read = state.view.may_read(keys.base, end_of(keys.base))
+    item, origin = (state.listing.record(key(number)) if may_read else None for key in (keys.item, keys.origin))
+    made_for = origin and decode(bytes(origin[VALUE]), ItemOrigin)
+    return {
+        "number": str(number),
+        "key": made_for and name(made_for.key.encode()),
+        "value": item and readable(bytes(item[VALUE][: VALUE_BYTES + 1]), VALUE_BYTES),
     }
 
 

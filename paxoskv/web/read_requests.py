@@ -44,7 +44,7 @@ def _about(query: Query, work: Callable[[bytes], Work]) -> ReadRequest:
 
 
 def _keys(query: Query) -> ReadRequest:
-    after, text = key_in(query, "after"), _text(query)
+    after, text = key_in(query, "after"), text_in(query)
     if text:
         return _below(query, lambda prefix: search(prefix, after, text))
     return _below(query, lambda prefix: rows(prefix, after, query.get("flat") == "1"))
@@ -61,13 +61,14 @@ READS: Mapping[str, Callable[[Query], ReadRequest]] = {
         b"", b"", lock_and_lease_lists.leases(_number(query, "after")), is_for_admins=True
     ),
     "jobs": lambda query: _below(
-        query, lambda prefix: lock_and_lease_lists.jobs(prefix, key_in(query, "after"), _text(query))
+        query, lambda prefix: lock_and_lease_lists.jobs(prefix, key_in(query, "after"), text_in(query))
     ),
     "queues": lambda query: _below(
-        query, lambda prefix: lock_and_lease_lists.queues(prefix, key_in(query, "after"), _text(query))
+        query,
+        lambda prefix: lock_and_lease_lists.queues(prefix, key_in(query, "after"), text_in(query), "trouble" in query),
     ),
     "locks": lambda query: _below(
-        query, lambda prefix: lock_and_lease_lists.locks(prefix, key_in(query, "after"), _text(query))
+        query, lambda prefix: lock_and_lease_lists.locks(prefix, key_in(query, "after"), text_in(query))
     ),
 }
 
@@ -87,7 +88,8 @@ def _number(query: Query, name: str) -> int:
     return int(text)
 
 
-def _text(query: Query) -> str:
+def text_in(query: Query) -> str:
+    """Return the text of a search. Raises: BadParameter."""
     text = query.get("text", "")
     if len(text) > TEXT_CHARS_MAX:
         raise BadParameter(f"text must have at most {TEXT_CHARS_MAX} characters")

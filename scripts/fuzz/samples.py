@@ -97,7 +97,9 @@ def queue_operations(rng: Random, value: bytes) -> list[operations.Operation]:
         (operations.SCHEDULE, QUEUE, b"k", value, 60.0, False, "* * * * *", "UTC"),
         (operations.SCHEDULE, QUEUE, b"k", value, 60.0, True, None, None),
         (operations.UNSCHEDULE, QUEUE, b"k", rng.randrange(9)),
-        (operations.EXCHANGE, QUEUE, ends, periods, rng.randrange(3), rng.randrange(3), 90_000, 500, rng.randrange(4)),
+        (operations.EXCHANGE, QUEUE, ends, periods, rng.randrange(3), rng.randrange(3), 90_000, 500, rng.randrange(8)),
+        (operations.AMEND, QUEUE, rng.randrange(2), [b"keys/k", b"items/%016x" % 1, b"parked/%016x/1" % 2]),
+        (operations.AMEND, QUEUE, rng.choice((operations.PAUSE, operations.UNPAUSE)), []),
     ]
 
 

@@ -100,10 +100,17 @@ def queue_write(random: Random, machine: Machine) -> ops.Operation:
     found = decode((store.get(keys.record(name)) or [None])[0], Record)
     periods = ((name, "c", None, found.due_s, found.due_s, found.due_s + 1),) if found and cron else ()
     lease = random.choice([0, 404, *[one.lease for one in machine.list_leases(0, 9)] * 3])
-    picks = random.randrange(4), lease, random.randrange(12_000), 50, random.randrange(4)
+    picks = random.randrange(4), lease, random.randrange(12_000), 50, random.randrange(8)
     number = random.randint(0, 3) + int((store.get(keys.last) or [0])[0]) - 3
     by_hand = random.choice([keys.item, keys.claim, keys.attempts, keys.suspect])(max(number, 1))
+    names = tuple(key.removeprefix(QUEUE) for key in store.keys_between(QUEUE, keys.worker) if random.random() < 0.3)
+    pausing = ops.PAUSE if random.random() < 0.2 else ops.UNPAUSE, ()
     choices = [
+        (
+            ops.AMEND,
+            QUEUE,
+            *random.choice([(ops.REQUEUE, (*names, b"parked/")), (ops.DISCARD, names), pausing, pausing]),
+        ),
         (ops.ENQUEUE, QUEUE, tuple(value(random) for _ in range(random.randint(1, 2))), random.randrange(2)),
         *[(ops.SCHEDULE, QUEUE, name, random.choice([b"a", b"b" * 900]), due_s, not cron and due_s < 4, cron, None)]
         * 2,

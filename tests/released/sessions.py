@@ -71,6 +71,9 @@ SESSIONS = {
         "paxoskv queues remove tasks report -o json",
         "paxoskv queues requeue tasks 8 -o json",
         "paxoskv queues discard tasks 9 -o json",
+        "paxoskv queues pause tasks -o json",
+        "paxoskv queues resume tasks -o json",
+        "paxoskv queues empty tasks --yes -o json",
     ),
     "users": (
         ONE_NODE,

@@ -35,6 +35,17 @@ def test_each_release_takes_what_the_other_has_put_and_starts_nothing_early(taki
         assert queue.size() == 0
 
 
+def test_a_consumer_of_the_previous_release_goes_on_in_a_pause_and_takes_requeued_items(tmp_path):
+    with testing.node() as node, node.client(timeout_s=60) as kv, old_program(node.endpoints, tmp_path) as old:
+        queue = sync.Queue(kv, "q", max_attempts=1)
+        queue.put("v", key="k")
+        with suppress(KeyError), queue.claim(60):
+            raise KeyError
+        assert (queue.pause(), queue.requeue_parked()) == (True, 1)
+        assert old(CLAIM) == b"v"
+        assert queue.resume()
+
+
 async def test_a_queue_works_through_an_upgrade_and_back_and_never_finishes_it(tmp_path, ports):
     node, released = OnlyNode(tmp_path, ports), earlier_release(PREVIOUS_RELEASE, tmp_path / "released")
 
@@ -44,6 +55,9 @@ async def test_a_queue_works_through_an_upgrade_and_back_and_never_finishes_it(t
         await queue.put("due", key="k", at=datetime.now(UTC))
         async with queue.claim(60) as item:
             assert {item.value, await queue.get(60)} == {b"plain", b"due"}
+        await queue.put_all(["unwanted"] * 40)
+        assert (await queue.pause(), len([item async for item in queue.items()])) == (True, 40)
+        assert (await queue.clear(), await queue.resume()) == (40, True)
 
     for build, flags in (released, ["--bootstrap"]), (THIS, []), (released, []):
         async with node.running(build, *flags) as kv:

@@ -80,6 +80,7 @@ COMMANDS = {
     ops.SCHEDULE: each(QUEUES, BOTH, lambda queue: (ops.SCHEDULE, queue, b"k", b"1", 1.0, False, None, None)),
     ops.UNSCHEDULE: each(QUEUES, BOTH, lambda queue: (ops.UNSCHEDULE, queue, b"k", 0)),
     ops.EXCHANGE: each(QUEUES, BOTH, lambda queue: (ops.EXCHANGE, queue, [], [], 1, 0, 0, 1000, 0)),
+    ops.AMEND: each(QUEUES, BOTH, lambda queue: (ops.AMEND, queue, ops.UNPAUSE, [])),
     commands.GRANT: once(USER, (commands.GRANT, 60_000)),
     commands.GRANT_WITH: once(USER, (commands.GRANT_WITH, 60_000, 0, commands.SHARED)),
     commands.REVOKE: once(USER, (commands.REVOKE, 7)),

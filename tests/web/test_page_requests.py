@@ -1,7 +1,6 @@
 """The page's API when the node is slow, busy or distrusted, and the fields that its scripts rely on."""
 
 import asyncio
-from collections import Counter
 from functools import partial
 from unittest.mock import AsyncMock, Mock
 
@@ -13,6 +12,8 @@ from paxoskv.kv.recipe_keys import job_runs
 from paxoskv.net import passwords, protocol
 from paxoskv.net.passwords import SECRET_CHARS_MAX
 from paxoskv.node.api import WriteResult
+from paxoskv.node.reads.job_lookup import JobCensus
+from paxoskv.node.reads.queue_census import QueueCensus
 from paxoskv.node.request_types import Refusal
 from paxoskv.web import history, key_edits, lock_and_lease_lists, page, read_requests
 from paxoskv.web.entry_encoding import ESCAPED_BYTES_MAX, PREVIEW_BYTES, VALUE_BYTES_SHOWN, to_id
@@ -178,8 +179,8 @@ async def test_the_page_learns_whether_there_are_users_and_whether_permissions_c
         served.site.view.members.survey = AsyncMock(
             return_value=Survey((answering(1, keys=0, revision=1, leader_for_s=1),))
         )
-        count = AsyncMock(return_value=Counter())
-        served.node.api.metrics = Mock(recent=Mock(charts=list), count_jobs=count, count_queues=count)
+        jobs, queues = AsyncMock(return_value=JobCensus({}, [])), AsyncMock(return_value=QueueCensus())
+        served.node.api.metrics = Mock(recent=Mock(charts=list), count_jobs=jobs, count_queues=queues)
         for change, expected in (
             (served.node.govern, (False, False)),
             (partial(served.node.govern, (rights.SET_USER, "root", b"", b"s")), (True, False)),

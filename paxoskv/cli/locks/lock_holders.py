@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,6 +13,7 @@ from paxoskv.cli.common.async_runner import perform
 from paxoskv.cli.common.failures import DONE, NOT_MET, Failure
 from paxoskv.cli.common.options import ClientOptions, client_options, shown
 from paxoskv.cli.common.output import blob_field, escape, print_document, print_message, table, time_text
+from paxoskv.cli.common.questions import confirm
 from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
 from paxoskv.cli.locks.jobs import last_runs
 from paxoskv.client import ops
@@ -137,17 +137,7 @@ def _confirm(name: bytes, chosen: Sequence[Placed]) -> None:
     """Raises: UsageError if nobody can be asked; Failure unless the answer is yes."""
     for line, party in chosen:
         click.echo(f"holds  {_described(line, party)}", err=True)
-    if sys.stdin is None or not sys.stdin.isatty():
-        raise click.UsageError("Nobody can be asked, because the input is not a terminal: add --yes.")
-    while True:  # `click.confirm` would read the terminal past sys.stdin, and give up if it is non-blocking
-        click.echo(f"A holder may still be working. Free {shown(name)}? [y/N]: ", nl=False, err=True)
-        if not (typed := sys.stdin.readline()):
-            raise click.Abort
-        answer = typed.strip().lower()
-        if answer in ("y", "yes"):
-            return
-        if answer in ("", "n", "no"):
-            raise Failure(NOT_MET, "declined", "nothing was freed")
+    confirm(f"A holder may still be working. Free {shown(name)}?", "nothing was freed")
 
 
 async def _free(kv: Client, chosen: Sequence[Placed]) -> list[Placed]:

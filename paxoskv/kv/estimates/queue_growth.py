@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 
 from paxoskv.kv.command_schema import (
+    Amend,
     Command,
     Delete,
     Enqueue,
@@ -14,7 +15,7 @@ from paxoskv.kv.command_schema import (
     queue_operations_in,
 )
 from paxoskv.kv.key_records import HEADER_BYTES
-from paxoskv.kv.operations import CREATED, DONE, EQUAL
+from paxoskv.kv.operations import CREATED, DONE, EQUAL, PAUSE, REQUEUE
 from paxoskv.kv.queues.records import Record
 from paxoskv.kv.queues.schedules import has_same_times
 from paxoskv.kv.queues.tallies import TALLY_BYTES_MAX
@@ -23,6 +24,8 @@ from paxoskv.kv.recipe_keys.queue_keys import KEYED_VALUE_BYTES_MAX, NUMBERED_BY
 
 _FIELDS_BYTES = 128
 """The most that a record or an origin takes besides its key, value, expression and zone."""
+_FLAG_BYTES = 16
+"""The most that one more flag adds to an origin."""
 
 
 def of_all(commands: Iterable[Command]) -> int:
@@ -62,6 +65,9 @@ def most_bytes(operation: QueueOperation, known_record: Callable[[bytes], Record
             return _of_exchange(operation, key_bytes, known_record)
         case Unschedule(spared=spared) if spared:
             return _FIELDS_BYTES  # The origin of the item gets a flag.
+        case Amend(action=action, names=names):
+            # A pause may write `last` too. A requeued item gets a shorter key, and only its origin can grow.
+            return 2 * key_bytes * (action == PAUSE) + len(names) * _FLAG_BYTES * (action == REQUEUE)
         case _:
             return 0
 
@@ -78,4 +84,4 @@ def _of_exchange(exchange: Exchange, key_bytes: int, known_record: Callable[[byt
         record = known_record(QueueLayout(exchange.key).record(period.item_key))
         value_bytes = KEYED_VALUE_BYTES_MAX if record is None else len(record.value)
         size_bytes += pick_bytes + key_bytes + len(period.item_key) + value_bytes
-    return size_bytes + exchange.count * pick_bytes + 2 * key_bytes + GROUP_BYTES  # with `last` and `turn`
+    return size_bytes + exchange.count * pick_bytes + 3 * key_bytes + GROUP_BYTES  # with `last`, `turn`, `worker`

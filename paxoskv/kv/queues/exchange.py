@@ -8,6 +8,7 @@ Ready work is in three lanes, which take turns, so none starves another (P89):
 - DUE: the keys whose time has come, earliest first. A key makes its item only when it is picked.
 
 The key `turn` records whose turn it was. A queue with nothing but new items does not have it.
+A paused queue ends claims as usual, and hands out nothing.
 
 A consumer gets at most one suspect, so an item that kills its worker soon takes no other suspect with it (P92). A
 suspect that has to be passed is marked, so that no later exchange has to look at it in vain.
@@ -22,7 +23,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from paxoskv.kv.command_schema import Exchange
-from paxoskv.kv.operations import NO_SUSPECT, RETRIES_TAKE_TURNS
+from paxoskv.kv.operations import BY_WORKER, NO_SUSPECT, RETRIES_TAKE_TURNS
 from paxoskv.kv.queues.ends import end_claims, remove
 from paxoskv.kv.queues.keys import QueueKeys
 from paxoskv.kv.queues.records import Origin, decode, encode, to_ms
@@ -54,12 +55,24 @@ _TURN = re.compile(rb"([012])/([0-9a-f]{16})")
 def exchange(keys: QueueKeys, operation: Exchange) -> Result:
     """Carry out an exchange, and return its result."""
     outcomes = tuple(end_claims(keys, operation.ends))
+    if not (operation.count or operation.periods) or keys.get(keys.paused) is not None:
+        return outcomes, (), (), 0
     picker = _Picker(keys, operation)
     for period in operation.periods:
         if not picker.is_full and (number := ScheduledKey(keys, period.item_key).make_repeated(period)) is not None:
             picker.hand_out([keys.item(number)])
     has_more = picker.pick() if operation.count else False
+    if picker.items:
+        _note_consumer(keys, bool(operation.options & BY_WORKER))
     return outcomes, tuple(picker.items), tuple(picker.crons), int(has_more)
+
+
+def _note_consumer(keys: QueueKeys, is_worker: bool) -> None:
+    """Record which kind of consumer has taken the last item. That writes nothing while the kind stays the same."""
+    if not is_worker:
+        keys.delete(keys.worker)
+    elif keys.get(keys.worker) is None:
+        keys.put(keys.worker, b"")
 
 
 class _Picker:

@@ -10,6 +10,9 @@ from paxoskv.kv.queues.tallies import Tally
 from paxoskv.kv.recipe_keys.queue_keys import KEY_BYTES_MAX, KEYED_VALUE_BYTES_MAX, TimeMs, TimeS
 from paxoskv.kv.replies import Number
 
+RECORD_BYTES_MAX = 2 * KEYED_VALUE_BYTES_MAX
+"""Nothing that a queue writes is longer, except the value of an item."""
+
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """What is stored for a key.

@@ -2,7 +2,8 @@
 
 from typing import Any
 
-from paxoskv.kv.command_schema import Enqueue, Exchange, QueueOperation, Schedule, Unschedule
+from paxoskv.kv.command_schema import Amend, Enqueue, Exchange, QueueOperation, Schedule, Unschedule
+from paxoskv.kv.queues.amendments import amend
 from paxoskv.kv.queues.exchange import exchange
 from paxoskv.kv.queues.keys import QueueKeys
 from paxoskv.kv.queues.schedules import ScheduledKey
@@ -19,6 +20,8 @@ def carry_out(keys: QueueKeys, operation: QueueOperation) -> Any:
             return first
         case Schedule():
             return ScheduledKey(keys, operation.item_key).put(operation)
+        case Amend():
+            return amend(keys, operation)
         case _:
             assert isinstance(operation, Unschedule), f"the rules lack the operation {operation.name}"
             return int(ScheduledKey(keys, operation.item_key).remove(operation.spared))

@@ -65,6 +65,12 @@ class ScheduledKey:
             self._write(None)
         return self.record is not None and (self.record.look_ms is not None or self._current is not None)
 
+    def cancel(self) -> bool:
+        """Remove all of the key that has not begun, and return whether it had anything of that. A run may finish."""
+        if self._item is None or self._item.claimed is None:
+            return self.remove(spared=0)
+        return self.record is not None and self.record.look_ms is not None and self.remove(self._item.claimed)
+
     def make_single(self, record: Record) -> int:
         """Make the item of a single time that has come, and return its number."""
         origin = Origin(self._name.decode(), record.due_s, serial=record.serial)

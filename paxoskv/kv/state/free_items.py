@@ -13,11 +13,14 @@ from paxoskv.kv.recipe_keys.queue_keys import (
     FREE_KINDS,
     ITEMS,
     NUMBER_DIGITS,
+    ORIGINS,
+    PAUSED,
     SUSPECT,
     SUSPECTS,
     TRIED,
     UNTRIED,
     WAITING,
+    end_of,
     is_among_items,
     is_number,
 )
@@ -27,6 +30,7 @@ NOTED_KEYS_MAX = 4096
 """So many keys are settled within some milliseconds (P42)."""
 
 _FOLDERS: Final = tuple(DIRECTORY + folder for folder in (ITEMS, CLAIMS, COUNTERS, SUSPECTS))
+_PAUSED: Final = DIRECTORY + PAUSED
 _folder_of: Final = itemgetter(slice(-NUMBER_DIGITS))
 _number_of: Final = itemgetter(slice(-NUMBER_DIGITS, None))
 
@@ -38,14 +42,17 @@ class FreeItems:
     neighboring items enter or leave a list together.
     on_change: `settle` calls it with the directory of a queue whose ready work may have changed. It must not use the
     store.
+    moved: the directories of the queues from which something was taken, or in which a wait has begun, since a node has
+    last emptied this set. It is only for reports, and no command depends on it.
     """
 
-    __slots__ = ("_lists", "_noted", "_stored", "on_change")
+    __slots__ = ("_lists", "_noted", "_stored", "moved", "on_change")
 
     def __init__(self, stored: Container[bytes]) -> None:
         self._stored = stored
         self._lists = [SortedKeys() for _ in FREE_KINDS]
         self._noted: list[bytes] = []
+        self.moved: set[bytes] = set()
         self.on_change: Callable[[bytes], None] | None = None
 
     def between(self, kind: int, start: bytes, end: bytes) -> Iterator[bytes]:
@@ -58,6 +65,11 @@ class FreeItems:
         self.settle()
         key = self._lists[kind].first(start)
         return key if key is not None and key.startswith(folder) else None
+
+    def count(self, kind: int, start: bytes, end: bytes) -> int:
+        """Return how many free items of a kind an interval has."""
+        self.settle()
+        return self._lists[kind].count(start, end)
 
     def note(self, keys: Iterable[bytes]) -> None:
         """Take note of keys that are being created or removed. Those outside of queues do no harm."""
@@ -75,14 +87,32 @@ class FreeItems:
                 base = folder[: folder.rindex(DIRECTORY) + len(DIRECTORY)]
                 items = base + ITEMS  # The lists share the bytes of a new item's key with the store.
                 queues[base] |= dict.fromkeys(keys if folder == items else [items + _number_of(key) for key in keys])
+        noted = () if self.moved.issuperset(queues) else set(self._noted)  # A busy queue needs no further look.
         for base, changed in queues.items():
             if not is_among_items(base):  # Its items would be listed between those of the outer queue.
+                if base not in self.moved and self._has_moved(base, changed, noted):
+                    self.moved.add(base)
                 self._place(base, sorted(changed))
+        paused = [key.removesuffix(PAUSED) for key in self._noted if key.endswith(_PAUSED)]
+        self.moved.update(paused)
         if self.on_change is not None:
             waiting = (key[: at + len(DIRECTORY)] for key in self._noted if (at := key.find(DIRECTORY + WAITING)) > 0)
-            for base in dict.fromkeys([*queues, *waiting]):
+            for base in dict.fromkeys([*queues, *waiting, *paused]):
                 self.on_change(base)
         self._noted.clear()
+
+    def _has_moved(self, base: bytes, items: Iterable[bytes], noted: Container[bytes]) -> bool:
+        """Whether one of some changed items was claimed, has left, or is free again in a queue that had no free item.
+
+        An item that has left with its origin does not count, because a put or a removal of its key does that too.
+        """
+        stored = self._stored
+        was_empty = not any(any(listed.between(base + ITEMS, end_of(base + ITEMS))) for listed in self._lists)
+        for item in items:
+            claim, origin = (base + folder + _number_of(item) for folder in (CLAIMS, ORIGINS))
+            if (claim in noted and (was_empty or claim in stored)) or (item not in stored and origin not in noted):
+                return True
+        return False
 
     def _place(self, base: bytes, items: list[bytes]) -> None:
         """Put each of some sorted items into the list that it belongs in, if any."""

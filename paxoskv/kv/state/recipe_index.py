@@ -33,6 +33,8 @@ class RecipeIndex:
             self.free_items.note((key,))
             if is_mark(key):
                 self.queue_marks.add(key)
+                # A node that loads a state does not know when its queues have last moved, so it assumes the best.
+                self.free_items.moved.add(key.removesuffix(MARK) + DIRECTORY)
 
     def remove(self, key: bytes) -> None:
         """Forget a key that has left the store."""

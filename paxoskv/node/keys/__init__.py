@@ -11,5 +11,5 @@ Where to start reading: `write_routing` and `proposals`.
 - `failover_retries` repeats writes and reads for callers that never do so themselves.
 - Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_catch_up`,
   `watch_index` (lookup by key).
-- Queues: `queue_waiters` wakes a consumer for each item.
+- Queues: `queue_waiters` wakes a consumer for each item, and `queue_moves` knows which queues stand still.
 """

@@ -75,7 +75,7 @@ class QueueWaiters:
     ) -> bool:
         """Return whether a queue has anything ready. If not, a consumer with room waits, or keeps its place."""
         keys = QueueLayout(base)
-        is_ready = next(self._ready(keys, now_ms, takes_suspect, ()), None) is not None
+        is_ready = not self._is_paused(keys) and any(self._ready(keys, now_ms, takes_suspect, ()))
         waits = bool(room) and not is_ready
         if not waits or self._tickets.get(connection, {}).get(ticket) != base:
             self._leave(connection, ticket)
@@ -112,6 +112,8 @@ class QueueWaiters:
 
     def _serve(self, line: _Line) -> None:
         """Wake consumers for the ready work that is not promised, and set the timer for the next such work."""
+        if self._is_paused(line.keys):  # The end of the pause is a change, which serves the line again.
+            return
         now_s = self._clock()
         line.promised = {
             key: end_s for key, end_s in line.promised.items() if end_s > now_s and self._is_open(line, key)
@@ -164,6 +166,9 @@ class QueueWaiters:
         rights = self._machine.rights
         user = connection.caller.user_in(rights)
         return not rights.is_enforced or all(rights.allows(user, one, base, end_of(base)) for one in (READ, WRITE))
+
+    def _is_paused(self, keys: QueueLayout) -> bool:
+        return self._machine.store.stored(keys.paused) is not None
 
     def _is_open(self, line: _Line, key: bytes) -> bool:
         """Whether a promised key is still ready."""

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from zlib_ng.zlib_ng import crc32
 
+from paxoskv.node.keys.queue_moves import QueueMoves
 from paxoskv.node.replication.engine import Engine
 from paxoskv.node.replication.staleness import Freshness
 from paxoskv.storage.data_directory import FILE_MODE
@@ -76,6 +77,11 @@ class Times:
         span = self._spans[at]
         return span.until_s if _is_precise(span.from_s, span.until_s, now_s) else None
 
+    def latest(self, revision: int, now_s: float) -> float:
+        """Return the time by which a revision was certainly there, however imprecise that is."""
+        at = bisect_left(self._spans, revision, key=_revision)
+        return min(self._spans[at].until_s, now_s) if at < len(self._spans) else now_s
+
     def _thin(self, now_s: float) -> None:
         """Merge spans that are old enough to count as one."""
         thinned = self._spans[:1]
@@ -119,6 +125,7 @@ class Timekeeper:
         self._engine = engine
         self._freshness = freshness
         self.times = Times()
+        self.queue_moves = QueueMoves()
 
     async def load(self, directory: Path) -> None:
         """Load the earlier samples. A read that is served before would date old changes to the present."""
@@ -140,8 +147,9 @@ class Timekeeper:
             _write(path, self.times.dump())
 
     def sample(self) -> None:
-        """Record the current revision, unless this node may be missing later ones."""
+        """Record the moves of queues, and the current revision unless this node may be missing later ones."""
         machine, age_ms = self._engine.machine, self._freshness.age_ms()
+        self.queue_moves.sample(machine.store, time.time())
         if age_ms is not None and age_ms <= AGE_MS_MAX:
             log_s = (machine.now_ms + self._freshness.since_applied_ms()) / 1000
             self.times.record(machine.revision, log_s, time.time())

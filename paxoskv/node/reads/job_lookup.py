@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import get_args
+from typing import NamedTuple, get_args
 
 from paxoskv.internal.letter_case import folded
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.key_records import CREATED, header, value_head
-from paxoskv.kv.recipe_keys.job_reports import LINE, StoredJob
+from paxoskv.kv.recipe_keys.job_reports import BAD_STATES, LINE, StoredJob
 from paxoskv.kv.recipe_keys.job_runs import FOLDER, RECORD_BYTES_MAX
 from paxoskv.kv.recipe_keys.jobs import State
 from paxoskv.kv.state_machine import Machine
@@ -22,6 +23,18 @@ NAMES = 50
 """The names in one page."""
 _KEYS_MAX = 1000
 """At most this many keys are read from a job's folder, and from its lock (P42)."""
+
+
+class JobCensus(NamedTuple):
+    """counts: how many jobs are in each state. bad: the name and the state of each job that is in a bad one."""
+
+    counts: dict[State, int]
+    bad: list[tuple[bytes, State]]
+
+    def bad_states(self, may_read: Callable[[bytes, bytes], bool]) -> dict[State, int]:
+        """Return how many of the jobs that a reader's list shows are in each bad state."""
+        found = Counter(state for name, state in self.bad if all(may_read(*one) for one in _intervals(name)))
+        return {state: found[state] for state in self.counts}
 
 
 def names(view: View, prefix: bytes, start: bytes, text: bytes = b"") -> Steps[tuple[list[bytes], bytes | None]]:
@@ -45,14 +58,16 @@ def read(view: View, name: bytes) -> StoredJob:
     return _stored(view.machine, name)
 
 
-def count(machine: Machine) -> Steps[dict[State, int]]:
-    """Return how many jobs are in each state."""
-    counts = dict.fromkeys(get_args(State), 0)
+def count(machine: Machine) -> Steps[JobCensus]:
+    """Return the states of all jobs."""
+    census = JobCensus(dict.fromkeys(get_args(State), 0), [])
     for name in _all_names(machine, b"", b""):
         for report in _stored(machine, name).reports(time.time()):
-            counts[report.state] += 1
+            census.counts[report.state] += 1
+            if report.state in BAD_STATES:
+                census.bad.append((name, report.state))
         yield
-    return counts
+    return census
 
 
 def _all_names(machine: Machine, prefix: bytes, start: bytes) -> Iterator[bytes]:

@@ -42,6 +42,7 @@ class StopSignal(asyncio.Event):
 class RunningWork:
     """One run. what: its name in the log. loss: returns the reason to stop when the lease is lost.
 
+    on_hang: is called if the work goes on after its time limit.
     reason: why the work was told to stop. time_limit: that reason, if it was the time limit.
     cancellation: that of the caller of `run_in_task`, which raises it after recording the outcome.
     """
@@ -53,12 +54,15 @@ class RunningWork:
     _timer: asyncio.TimerHandle | None = None
     _has_ended = False
 
-    def __init__(self, kv: Store, what: str, lease: Lease, loss: Callable[[], LeaseLost]) -> None:
+    def __init__(
+        self, kv: Store, what: str, lease: Lease, loss: Callable[[], LeaseLost], on_hang: Callable[[], object] = bool
+    ) -> None:
         self.notice = StopSignal()
         self._kv = kv
         self._what = what
         self._lease = lease
         self._loss = loss
+        self._on_hang = on_hang
 
     @property
     def is_calling(self) -> bool:
@@ -135,6 +139,7 @@ class RunningWork:
         self._timer = asyncio.get_running_loop().call_later(LAST_WORDS_S, self._report_hang, limit_s)
 
     def _report_hang(self, limit_s: float) -> None:
+        self._on_hang()
         log.error(
             "%s still runs after its time limit of %g s, and no other attempt begins until it has ended: let the work "
             "watch `lost`, and give its calls a timeout",

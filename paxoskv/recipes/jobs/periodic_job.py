@@ -27,7 +27,7 @@ from paxoskv.client.tracing.decorators import traced, without_spans
 from paxoskv.client_process.caller_identity import Holder, present_holders
 from paxoskv.client_process.safe_logging import Log
 from paxoskv.errors import GuardFailed, InvalidValue, LeaseLost, OutcomeUnknown, Overloaded, PaxoskvError, Unavailable
-from paxoskv.internal.untrusted_input import prose
+from paxoskv.internal.untrusted_input import cut, prose
 from paxoskv.kv.recipe_keys.job_runs import JobRun
 from paxoskv.kv.recipe_keys.jobs import Attempt, JobRecord
 from paxoskv.recipes.base import clock_periods
@@ -333,7 +333,7 @@ class PeriodicJob(Holding):
                 last = records.last_run  # A run since then may have left the record alone.
                 more = [] if last and run.started_s < last.started_s <= now_s else [records.outcome(run)]
                 if await records.store(guarded, self._schedule, decisions.fail(record, run, now_s), more):
-                    log.error("%s failed on %s in process %d: %s", self._what, _line(run.host), run.pid, run.error)
+                    log.error("%s failed on %s in process %d: %s", self._what, prose(run.host), run.pid, run.error)
                 continue
             turn = self._begin_turn(now_s)
             run = self._run_of(turn, turn.period, "")._replace(duration_s=0.0)
@@ -426,7 +426,7 @@ class PeriodicJob(Holding):
 
     def _run_of(self, turn: _Turn, period: Span, error: str) -> JobRun:
         duration_s = round(time.monotonic() - turn.began_s, 3)
-        host, error = _line(socket.gethostname()), _line(error)
+        host, error = _short(socket.gethostname()), _short(error)
         return JobRun(turn.started_s, duration_s, host, os.getpid(), error, self._schedule.name, period.start_s)
 
 
@@ -437,5 +437,7 @@ def has_run(outcome: Outcome | None) -> bool:
     return outcome is not None
 
 
-def _line(text: str) -> str:
-    return prose(text).encode(errors="backslashreplace").decode()[:_TEXT_LENGTH_MAX]
+def _short(text: str) -> str:
+    """Return a text for a record. It keeps its line breaks, and no other control character."""
+    lines = "\n".join(map(prose, cut(text, _TEXT_LENGTH_MAX).split("\n")))
+    return cut(lines.encode(errors="backslashreplace").decode(), _TEXT_LENGTH_MAX)

@@ -131,7 +131,9 @@ class _Copy(QueueKeys):
         self._may_move = False
 
     async def list_ready(self, takes_suspect: bool) -> None:
-        """Read the names of the free items and of the first waiting keys."""
+        """Read the names of the free items and of the first waiting keys. A paused queue has none."""
+        if (await self._kv.get(self.paused)).entry is not None:
+            return
         listed = await asyncio.gather(*map(self._names, (self.claims, self.counters, self.suspects)))
         claimed, tried, marked = ({self.items + key[-NUMBER_DIGITS:] for key in names} for names in listed)
         kinds = dict.fromkeys(tried, TRIED) | dict.fromkeys(tried & marked, SUSPECT)
@@ -173,8 +175,9 @@ class _Copy(QueueKeys):
                 return result
 
     def keep_to_claims(self) -> None:
-        """Record no turn and no tally. Only a write of nothing but claims may use all of a full store's reserve."""
-        self.writes = [write for write in self.writes if not write[0].startswith((self.turn, self.tallies))]
+        """Leave out the records. Only a write of nothing but claims may use all of a full store's reserve."""
+        left_out = self.turn, self.tallies, self.worker
+        self.writes = [write for write in self.writes if not write[0].startswith(left_out)]
 
     async def write(self, send: _Send, then: list[ops.Operation[Any]]) -> TxnResult:
         """Send the decision, which fails if a key has changed since it was read."""

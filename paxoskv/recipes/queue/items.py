@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, Self
 from urllib.parse import quote
 
+from paxoskv.client.admin.queue_listing import ListedItem, State
 from paxoskv.client.arguments import to_int, to_seconds
 from paxoskv.client.lease_arguments import attachment
 from paxoskv.client.ops import Compare
@@ -63,8 +64,11 @@ class Item(_Pair):
 
     The other attributes are no part of the tuple, which unpacks as a pair.
     id: text that no other item of the cluster has, also after a restore. It is the same for every attempt.
-    attempts: how often it was started, 1 the first time. error: why the last attempt at a parked item has failed.
+    attempts: how often it was started, 1 the first time.
     key, due: what it was put with, and the time that it is for, in UTC. Both are None after a plain `put`.
+    An item from `items` or `parked` also has these. state: "ready", "claimed", "retrying" or "parked". error: why its
+    last attempt has failed. next_attempt: when a retrying item is ready again. earlier: how many parked items of its
+    cron key were deleted in its favor.
     Only the work of `run_forever` gets an item with `guard`, `lost`, `is_lost` and `then`.
     """
 
@@ -72,7 +76,10 @@ class Item(_Pair):
     attempts = 1
     key: str | None = None
     due: datetime | None = None
+    state: State = "claimed"
     error: str | None = None
+    next_attempt: datetime | None = None
+    earlier = 0
     _controls: RunControls | None = None
 
     def __new__(cls, number: int, value: bytes, attempts: int = 1) -> Self:
@@ -123,6 +130,15 @@ def item_of(queue: str, number: int, value: bytes, attempts: int, origin: Origin
     item.id = f"{queue}:{number if origin is None else _serial_of(number, origin)}"
     if origin is not None:
         item.key, item.due = origin.key, datetime.fromtimestamp(origin.due_s, UTC)
+    return item
+
+
+def item_from_list(queue: str, listed: ListedItem) -> Item:
+    """Like `item_of`, with all that a listing knows."""
+    item = item_of(queue, listed.number, listed.value, listed.attempts, listed.origin)
+    item.state, item.error, item.earlier = listed.state, listed.error, listed.earlier
+    if listed.next_s is not None:
+        item.next_attempt = datetime.fromtimestamp(listed.next_s, UTC)
     return item
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import astuple, replace
 from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.results import TxnResult
 from paxoskv.client.store import Store
-from paxoskv.kv.command_schema import Enqueue, Exchange, Schedule, Unschedule
+from paxoskv.kv.command_schema import Amend, Enqueue, Exchange, Schedule, Unschedule
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from paxoskv.kv.replies import CLAIM_LOST
 from paxoskv.recipes.base.leased_key import Txn
@@ -27,14 +27,14 @@ class Operations:
         self.keys = QueueLayout(base)
         self.what = what
 
-    async def apply(self, operation: Enqueue | Schedule | Unschedule) -> Any:
-        """Carry out a producer's operation, and return its result. Raises: PaxoskvError."""
+    async def apply(self, operation: Enqueue | Schedule | Unschedule | Amend) -> Any:
+        """Carry out the operation of a producer or an operator, and return its result. Raises: PaxoskvError."""
         if await fallback.is_needed(self.kv):
             result, _ = await fallback.carry_out(self.kv, self.what, operation, [], self._send)
             return result
         # A transaction around the operation would cost the client and every node time.
         fields = await internals_for_recipes.write(self.kv, (operation.op, *astuple(operation)))
-        return fields[0] if operation.reply else None
+        return fields[0] if len(operation.reply) == 1 else fields
 
     async def transact(
         self, operation: Exchange, then: Writes | None = None, send: Send | None = None

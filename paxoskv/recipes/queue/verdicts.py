@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from paxoskv.client.lease_arguments import to_ttl_ms
 from paxoskv.errors import Park, Retry
+from paxoskv.internal.untrusted_input import cut
 from paxoskv.kv.command_schema import End
 from paxoskv.kv.operations import EXPIRED, FAILED, NOT_BEGUN, PARK, RETURN, RETURNED, STOPPED
 from paxoskv.kv.queues.tallies import SUSPECT_EXPIRIES
@@ -139,7 +140,7 @@ def _end(taken: Taken, how: int, counts_as: int, reason: str = "", delay_s: floa
         how,
         counts_as,
         to_ttl_ms(max(delay_s, 0.001)) if delay_s else 0,
-        reason[:REASON_CHARS_MAX].encode(errors="backslashreplace"),
+        cut(reason, REASON_CHARS_MAX).encode(errors="backslashreplace"),
         gives_way and taken.origin is not None and taken.origin.is_repeated and not taken.origin.has_left,
         max(int(clock_periods.now_s() * 1000), 0) if counts_as == RETURNED else 0,
     )

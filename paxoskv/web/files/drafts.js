@@ -9,6 +9,7 @@ import { NEW, toId, toText } from "./ids.js";
 import { isJson, jsonError } from "./json.js";
 import { changed, go, model, say } from "./model.js";
 import { ask } from "./node.js";
+import { warnOfQueue } from "./queue_keys.js";
 import { isChosen, ttlMs, UNCHANGED } from "./ttl.js";
 
 const EXCERPT = 60; // characters on each side of an error
@@ -97,6 +98,7 @@ export async function save(draft, isForced = false) {
     model.focus = "#draft [name=amount]";
     return type(draft, { complaint: "Not saved: the TTL must be a number above 0, such as 30 or 1.5." });
   }
+  if (!(await acceptsQueueKey(seen.role))) return;
   if (!(await acceptsJson(seen.exists ? seen : baseOf(draft), value))) return;
   const isWaiting = watchUser();
   type(draft, { isSaving: true, complaint: null });
@@ -129,6 +131,11 @@ async function write(request, seen, isForced) {
   const isSaved = theirs.exists && theirs.value_text === value && (ttl_ms === null || (!ttl_ms && !theirs.expiry));
   const expiry = isSaved ? expiryOf(theirs) : expiryOf(theirs, seen); // an expired key no longer says that it had a TTL
   return { stored: { ...theirs, ...expiry }, isSaved };
+}
+
+// Ask before a key of a queue is changed by hand. Return whether to save.
+async function acceptsQueueKey(role) {
+  return !role || confirmed({ title: "Change a key of a queue?", text: warnOfQueue(role), yes: "Save anyway", no: "Cancel" });
 }
 
 // Ask before valid JSON is replaced with something else. Return whether to save.

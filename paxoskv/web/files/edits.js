@@ -9,6 +9,7 @@ import { bytes, many } from "./format.js";
 import { toText } from "./ids.js";
 import { model, say } from "./model.js";
 import { ask, send } from "./node.js";
+import { queuesIn, warnOfQueue } from "./queue_keys.js";
 
 const LOCKS_NAMED = 3;
 
@@ -21,7 +22,7 @@ export async function remove(entry) {
   const undo = entry.is_holder
     ? "A client may still rely on it, and you cannot restore it."
     : `You can restore it from its history for a while${entry.expiry ? `, but without its ${entry.expiry}` : ""}.`;
-  const text = [bytes(entry.key), " will be deleted. ", undo];
+  const text = [bytes(entry.key), " will be deleted. ", undo, warnOfQueue(entry.role)];
   if (!(await confirmed({ title: "Delete this key?", text, yes: "Delete", no: "Cancel" }))) return;
   if (await changeKey(entry, { value: null })) say("Deleted");
 }
@@ -30,7 +31,7 @@ export async function remove(entry) {
 export async function removeFolder(id, { total, revision }) {
   const isWaiting = watchUser();
   const what = [h("bdi", {}, toText(id)), ` will be deleted, with all its subfolders: ${many(total, "key")}.`];
-  const text = [what, await locksIn(id)];
+  const text = [what, await Promise.all([locksIn(id), queuesIn(id)])];
   if (!isWaiting() || model.dialog) return;
   if (!(await confirmed({ title: "Delete this folder?", text, yes: "Delete", no: "Cancel" }))) return;
   if (await change("folder", { id, modified: revision })) say("The folder was deleted");
@@ -51,9 +52,12 @@ async function locksIn(id) {
 }
 
 // Take a lock away from one holder by deleting its key. A successor has another key or revision, and is never hit.
-export async function unlock(lock, { id, modified }, who) {
-  const text = [who, " may still be working under ", bytes(lock.name), ". The next waiter starts at once."];
-  if (!(await confirmed({ title: `Free this ${lock.kind}?`, text, yes: "Free", no: "Cancel" }))) return;
+export async function unlock(lock, { id, modified, item }, who) {
+  const title = item ? `Free item ${item.number}?` : `Free this ${lock.kind}?`;
+  const text = item
+    ? [who, ` may still be working on item ${item.number} of `, bytes(lock.name), ". Another worker can start it again at once."]
+    : [who, " may still be working under ", bytes(lock.name), ". The next waiter starts at once."];
+  if (!(await confirmed({ title, text, yes: "Free", no: "Cancel" }))) return;
   try {
     await showChange((await send("key", { id, modified, value: null })).revision);
     say("Freed");
@@ -63,7 +67,7 @@ export async function unlock(lock, { id, modified }, who) {
 }
 
 export async function restore(entry, version) {
-  const text = ["The old version will replace the value that ", bytes(entry.key), " has now."];
+  const text = ["The old version will replace the value that ", bytes(entry.key), " has now.", warnOfQueue(entry.role)];
   const question = { title: "Restore this version?", text, yes: "Restore", no: "Cancel" };
   if (entry.exists && !(await confirmed(question))) return;
   const write = (request) => put(request, expiryOf(version, entry));

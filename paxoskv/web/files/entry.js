@@ -14,6 +14,7 @@ import { formatted } from "./json.js";
 import { showHowToAllow, who } from "./login.js";
 import { changed, model } from "./model.js";
 import { address } from "./place.js";
+import { showRole } from "./queue_keys.js";
 
 export function entryQuestions(place) {
   return place.key && place.key !== NEW ? [`key?id=${place.key}`, ...historyQuestions(place)] : [];
@@ -43,6 +44,7 @@ export function showEntry(place) {
     );
   return panel(
     h("h2", {}, bytes(entry.key)),
+    entry.role && showRole(entry.role, entry.now_s),
     draft ? showForm(draft, entry) : [value(entry), actions(place, entry)],
     facts(entry),
     showHistory(place, entry),

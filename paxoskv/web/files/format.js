@@ -95,6 +95,11 @@ export function ago(timeS, nowS) {
   return moment(timeS, nowS - timeS < 1 ? "just now" : `${duration(nowS - timeS)} ago`);
 }
 
+// The same for a time that may lie ahead.
+export function when(timeS, nowS) {
+  return timeS > nowS ? moment(timeS, `in ${duration(timeS - nowS)}`) : ago(timeS, nowS);
+}
+
 // The time that has passed, in the same way.
 export function elapsed(timeS, nowS) {
   return moment(timeS, duration(nowS - timeS));

@@ -74,7 +74,7 @@ function showJob(job, nowS) {
   return h(
     "li",
     { key: `${id} ${schedule}` },
-    h("p", { class: "what" }, h("b", {}, name(job.name)), mark, error !== job.last_failure?.error && error && h("bdi", {}, error)),
+    h("p", { class: "what" }, h("b", {}, name(job.name)), mark, error !== job.last_failure?.error && error && h("bdi", { class: "reason" }, error)),
     line(scheduleInWords(schedule), next || null),
     showRun("This run began ", job.attempt),
     showRun("Last succeeded ", job.last_success),

@@ -12,6 +12,7 @@ import { showLimit } from "./scope.js";
 import { searchFor } from "./search.js";
 import { paged } from "./paging.js";
 import { address, query } from "./place.js";
+import { showTimes } from "./queue_keys.js";
 
 const LATEST = "latest";
 const SIZE = "size";
@@ -176,10 +177,15 @@ function keyRow(place, one, key, timeS, nowS, mark) {
         "aria-current": one.id === place.key && "true",
       },
       name(below(place.prefix, one.key)),
-      one.exists ? bytes(one.value, { class: "value" }) : h("span", { class: "value gone" }, one.has_expired ? "expired" : "deleted"),
+      preview(one, nowS),
       h("span", { class: "quiet when" }, mark || ago(timeS, nowS)),
     ),
   );
+}
+
+function preview({ exists, has_expired, role, value }, nowS) {
+  if (!exists) return h("span", { class: "value gone" }, has_expired ? "expired" : "deleted");
+  return role?.due_s === undefined ? bytes(value, { class: "value" }) : h("span", { class: "value" }, showTimes(role, nowS));
 }
 
 function searched({ view, prefix, text, key }) {

@@ -71,12 +71,18 @@ function showParty(party) {
   ];
 }
 
+function showItem(lock, item) {
+  const href = address({ view: "queues", queue: lock.id, state: "claimed" });
+  return [h("a", { href }, `item ${item.number}`), item.key && [" of ", bytes(item.key)], item.value && [": ", bytes(item.value)]];
+}
+
 function showHolder(lock, holder, nowS) {
   const { id, since_s, left_ms, may_change } = holder;
   const owner = ownerOf(holder);
   return h(
     "p",
     { key: id, class: "holder" },
+    holder.item && h("span", {}, showItem(lock, holder.item)),
     showParty(holder),
     h("span", {}, since_s ? ["held for ", elapsed(since_s, nowS)] : "held since before this node started"),
     left_ms !== null && h("span", { class: "quiet" }, `its lease ${leaseEnd(left_ms)}`),

@@ -58,7 +58,7 @@ function problem({ severity, what, remedy }) {
 
 // These have their own heading, because the verdict counts only the problems of the cluster.
 function problemsOf(kind, title, problems) {
-  const link = h("a", { href: address({ view: `${kind}s` }) }, `Show the ${kind}s`);
+  const link = h("a", { href: address({ view: `${kind}s`, trouble: kind === "queue" && 1 }) }, `Show the ${kind}s`);
   const rows = problems.map(({ severity, what }) => h("li", { class: severity }, h("strong", {}, what), link));
   return h("div", { id: `${kind}-problems`, key: kind }, h("h2", {}, title), h("ul", { class: "problems" }, rows));
 }

@@ -72,7 +72,7 @@ function arrive() {
   dropUntyped(model.place.key);
   noticeMove();
   model.focus = focusAfter(before, model.place);
-  if (model.place.view !== before.view) scrollTo(0, 0);
+  if (model.place.view !== before.view || model.place.queue !== before.queue) scrollTo(0, 0);
   showTop(before, model.place);
   ask();
   setTimeout(changed, SETTLE_MS);

@@ -6,6 +6,7 @@ import { address } from "./place.js";
 // The parts of an address that say where a page begins.
 const CURSORS = {
   after: { id: "next", onward: "Continue", back: "First page" },
+  from: { id: "further", onward: "More schedules", back: "First schedules" },
   before: { id: "older", onward: "Older versions", back: "Latest versions" },
 };
 
@@ -29,7 +30,7 @@ export function paged(place, cursor, next, ...content) {
 
 // Scroll to the top of a list whose page has turned between two places.
 export function showTop(from, to) {
-  if (["view", "prefix", "order", "key"].some((part) => from[part] !== to[part])) return;
+  if (["view", "prefix", "order", "key", "queue", "state"].some((part) => from[part] !== to[part])) return;
   const turned = Object.keys(CURSORS).find((cursor) => from[cursor] !== to[cursor]);
   if (turned) document.getElementById(`page-${turned}`)?.scrollIntoView();
 }

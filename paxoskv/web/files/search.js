@@ -32,6 +32,6 @@ export function searchFor({ text = "" }, label) {
 
 function search() {
   if (model.search === null) return;
-  go({ ...model.place, text: model.search, after: null });
+  go({ ...model.place, text: model.search, after: null, from: null });
   model.search = null;
 }

@@ -68,7 +68,7 @@ def test_the_machine_and_the_model_agree_and_no_command_outgrows_its_estimate(se
         [reply] = machine.apply(slot, value)
         assert [reply] == model.apply(slot, value), f"slot {slot}"
         assert list(machine.store.stored_keys(b"", b"")) == sorted(model._keys)
-        if fields.op in (ops.ENQUEUE, ops.SCHEDULE, ops.UNSCHEDULE, ops.EXCHANGE):
+        if fields.op in (ops.ENQUEUE, ops.SCHEDULE, ops.UNSCHEDULE, ops.EXCHANGE, ops.AMEND):
             assert machine.usage().keys_bytes - before_bytes <= most_bytes <= queue_growth.of_all([fields])
         if fields.op == ops.EXCHANGE and reply[0] == replies.APPLIED:
             handed_out += len(reply[4])

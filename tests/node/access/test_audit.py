@@ -62,6 +62,7 @@ def test_a_range_is_named_with_both_of_its_bounds(caplog: pytest.LogCaptureFixtu
         (ops.ENQUEUE, ([b"secret"], 0), "enqueue"),
         (ops.SCHEDULE, (b"key", b"secret", 1.0, True, None, None), "schedule"),
         (ops.UNSCHEDULE, (b"key", 0), "unschedule"),
+        (ops.AMEND, (ops.DISCARD, [b"keys/key"]), "amend"),
         (ops.EXCHANGE, ([(1, 1, ops.PARK, ops.FAILED, 0, b"secret")], (), 1, 0, 0, 1000, 0), "exchange"),
     ],
 )

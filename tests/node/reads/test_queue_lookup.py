@@ -8,8 +8,7 @@ from paxoskv.kv import permissions
 from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, MARK, QueueLayout
 from paxoskv.net.protocol import prefix_end
 from paxoskv.node.keys.revision_times import Span, Times
-from paxoskv.node.reads import queue_lookup
-from paxoskv.node.reads.view import View
+from paxoskv.node.reads import queue_inspection, queue_lookup
 from tests.node.live import LiveNode
 from tests.virtual_time import on_virtual_time
 
@@ -21,7 +20,7 @@ NOW_S = 1_000_000.0
 
 @pytest.fixture(autouse=True)
 def still_clock(monkeypatch):
-    monkeypatch.setattr(queue_lookup, "time", SimpleNamespace(time=lambda: NOW_S))
+    monkeypatch.setattr(queue_inspection, "time", SimpleNamespace(time=lambda: NOW_S))
 
 
 async def report_of(node):
@@ -47,44 +46,18 @@ async def test_queues_are_listed_in_pages_as_far_as_they_are_readable(monkeypatc
 
 
 @on_virtual_time
-async def test_the_age_is_that_of_the_first_item_without_a_claim(monkeypatch):
-    monkeypatch.setattr(View, "time_s", lambda view, revision, now_s: now_s - revision)
+async def test_the_age_is_that_of_the_first_item_without_a_claim():
     node = LiveNode()
-    await node.put(KEYS.last, KEYS.item(2), KEYS.item(3))
-    revision = node.view().machine.revision
+    await node.put(KEYS.last, KEYS.item(2))
+    revision = await node.put(KEYS.item(3))
     await node.put(KEYS.item(4))
     await node.put(KEYS.claim(1), KEYS.claim(2), lease=await node.grant())  # The first has no item.
+    timekeeper = node.view().source.timekeeper
+    timekeeper.times = Times([Span(one, NOW_S - 30 + one, NOW_S - 30 + one) for one in range(1, 20)])
     report = await report_of(node)
-    assert (report.ready, report.claimed, report.oldest_ready_s) == (2, 1, revision)
-    monkeypatch.setattr(View, "time_s", lambda *_: None)
+    assert (report.ready, report.claimed, report.oldest_ready_s) == (2, 1, 30 - revision)
+    timekeeper.times = Times([Span(revision, 0, NOW_S - 30)])  # It was put while this node was down.
     assert (await report_of(node)).oldest_ready_s is None
-
-
-@pytest.mark.parametrize(
-    ("due_ago_s", "put_ago_s", "is_overdue"), [(59, 900, False), (61, 900, True), (900, 59, False), (61, None, True)]
-)
-@on_virtual_time
-async def test_an_item_is_overdue_a_minute_after_its_time_and_its_put(due_ago_s, put_ago_s, is_overdue):
-    node = LiveNode()
-    await node.put(KEYS.last, *(KEYS.waiting(int(NOW_S - ago_s) * 1000, b"k") for ago_s in (due_ago_s, -5)))
-    view = node.view()
-    spans = [] if put_ago_s is None else [Span(view.machine.revision, NOW_S - put_ago_s, NOW_S - put_ago_s)]
-    times = view.source.timekeeper.times = Times(spans)
-    assert (await report_of(node)).is_overdue is is_overdue
-    assert await node.run(queue_lookup.count(view.machine, times)) == {"parked": 0, "overdue": is_overdue}
-
-
-@pytest.mark.parametrize(("picked_ago_s", "is_overdue"), [(59, False), (61, True)])
-@on_virtual_time
-async def test_due_keys_are_ready_and_not_overdue_while_their_queue_moves(picked_ago_s, is_overdue):
-    node = LiveNode()
-    await node.put(KEYS.last, *(KEYS.waiting(int(NOW_S - ago_s) * 1000, b"k") for ago_s in (900, 800, -5)))
-    await node.put(KEYS.turn)
-    view = node.view()
-    ages_s = {view.machine.revision: picked_ago_s}
-    view.source.timekeeper.times = SimpleNamespace(of=lambda revision, now_s: now_s - ages_s.get(revision, 1000))
-    report = await report_of(node)
-    assert (report.waiting, report.ready, report.oldest_ready_s, report.is_overdue) == (1, 2, 900, is_overdue)
 
 
 @pytest.mark.parametrize("claims", [0, 20_000])

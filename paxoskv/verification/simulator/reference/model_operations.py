@@ -84,7 +84,8 @@ class Trial:
             return (replies.APPLIED,)
         if op == ops.PUT_WITH:
             return (replies.APPLIED if result[0] else replies.COMPARE_FAILED, result[1])
-        return (replies.APPLIED, *result) if op in (ops.DELETE_RANGE, ops.EXCHANGE) else (replies.APPLIED, result)
+        has_fields = op in (ops.DELETE_RANGE, ops.EXCHANGE, ops.AMEND)
+        return (replies.APPLIED, *result) if has_fields else (replies.APPLIED, result)
 
     # Transactions
 
@@ -329,7 +330,7 @@ OPERATIONS = {
     ops.RANGE_WITH: Definition(Trial._range_with, writes=False, reveals=True, has_interval=True),
     **{
         op: Definition(partial(Trial._on_queue, op=op), writes=True, reveals=True, is_on_queue=True)
-        for op in (ops.ENQUEUE, ops.SCHEDULE, ops.UNSCHEDULE, ops.EXCHANGE)
+        for op in (ops.ENQUEUE, ops.SCHEDULE, ops.UNSCHEDULE, ops.EXCHANGE, ops.AMEND)
     },
 }
 

@@ -13,13 +13,15 @@ _NOW_S = 100.0
 
 
 async def enqueue(context: CallContext) -> None:
-    """Put a plain item, or put or remove a key."""
+    """Put a plain item, put or remove a key, or pause or resume the queue."""
     rng = context.rng
     name, due_s = rng.choice((b"k1", b"k2")), _NOW_S + rng.choice((-1, 0, 1))
     choices = (
         (raw.ENQUEUE, _QUEUE, (context.value(),), 0),
         (raw.SCHEDULE, _QUEUE, name, context.value(), due_s, rng.random() < 0.5, None, None),
         (raw.UNSCHEDULE, _QUEUE, name, 0),
+        (raw.AMEND, _QUEUE, raw.DISCARD, (b"keys/" + name,)),
+        (raw.AMEND, _QUEUE, rng.choice((raw.PAUSE, raw.UNPAUSE, raw.UNPAUSE, raw.UNPAUSE)), ()),
     )
     await _write(context, raw.TXN, rng.choice(choices))
 
