@@ -44,7 +44,7 @@ def test_each_command_shows_its_progress_and_costs_nobody_a_lock(count, tmp_path
                 (("list", "q", "--ready"), count + 1),
                 (("empty", "q", "--yes"), 1),
             ):
-                shown = in_terminal(",".join(node.endpoints), output, *words)
+                shown = in_terminal(node.endpoints, output, *words)
                 assert (shown == sorted(shown), shown[-1], len(output.read_text().splitlines())) == (True, count, lines)
                 assert len(set(shown)) >= count // 500
             assert not lock.is_lost

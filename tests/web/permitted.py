@@ -200,7 +200,12 @@ HTTP = {
         *each(KEYS, BOTH, lambda key: {"id": to_id(key), "modified": 1, "value": None}),
         *each(KEYS, BOTH, lambda key: {"id": to_id(key), "modified": None, "restore": 1}),
     ],
-    "POST /page/job": each(KEYS, READ, lambda key: {"id": to_id(key), "action": "pause"}),  # there is no job to write
+    "POST /page/job": each(KEYS, BOTH, lambda key: {"id": to_id(key), "action": "pause"}),
+    "GET /page/queue": each(KEYS, READ, lambda key: {"id": to_id(key)}),
+    "POST /page/queue": [
+        *each(KEYS, BOTH, lambda key: {"id": to_id(key), "action": "resume"}),
+        *each(KEYS, BOTH, lambda key: {"id": to_id(key), "action": "empty"}),
+    ],
     "POST /page/folder": [
         *each([*PREFIXES, (b"a", False)], WRITE, lambda prefix: {"id": to_id(prefix), "modified": None}),
         *each(PREFIXES, BOTH, lambda prefix: {"id": to_id(prefix), "modified": 1}),

@@ -112,7 +112,7 @@ async def test_a_job_shares_its_period_record_with_earlier_releases(kv, clock):
 @pytest.mark.parametrize("schedule", SCHEDULES)
 async def test_the_last_run_can_be_read_and_its_period_run_again(kv, clock, run, schedule):
     def fail():
-        raise OSError("the disk\n\udc80")
+        raise OSError("the disk\n\x1b\udc80")
 
     job = PeriodicJob(kv, "name", **schedule)
     assert await job.last_run() is None
@@ -120,8 +120,7 @@ async def test_the_last_run_can_be_read_and_its_period_run_again(kv, clock, run,
         await run(fail, **schedule)
     failed = await job.last_run()
     assert (failed.started_s, failed.due_s, failed.pid) == (clock.now_s, clock.now_s - 600, os.getpid())
-    assert failed.error.startswith("OSError: the disk")
-    assert failed.error.isprintable()
+    assert failed.error == "OSError: the disk\n\\x1b\\udc80"
     assert [await run(list, **schedule), await run(list, **schedule)] == [True, False]
     assert (await job.last_run()).error == ""
     await job.reset()
