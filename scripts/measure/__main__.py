@@ -254,7 +254,7 @@ def queue_command(of_tasks: bool, is_trial: bool, rounds: int | None, output: st
     elif options["texts"] or options["beside"]:
         raise click.UsageError("--tasks has rows and sides of its own: leave out --row and --beside")
     else:
-        _show(task_cost.measure(options["parent"], rounds or task_cost.ROUNDS, sizes.backlog), output)
+        _show(task_cost.measure(options["parent"], rounds or task_cost.ROUNDS, sizes.burst), output)
 
 
 @main.command("large-queues")

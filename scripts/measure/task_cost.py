@@ -17,7 +17,7 @@ from scripts.measure.queues import THREADS, add
 from scripts.measure.results import OURS, Table
 
 PLAIN = "plain"
-ROUNDS = 9
+ROUNDS = 5
 SLOWDOWN = 10
 """Single puts and threads each make an item about so much slower, so their rows have fewer items."""
 
