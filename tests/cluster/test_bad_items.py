@@ -1,6 +1,7 @@
 """Good items share their workers with items that raise, exit, hang, block the loop and kill their process."""
 
 import asyncio
+import re
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -38,10 +39,22 @@ async def main():
 asyncio.run(main())
 """
 
+# Nothing kills this process, so its trouble lasts for the minute after which it is reported.
+STUCK_WORKER = """
+import sys, threading, paxoskv
 
-async def test_each_good_item_stores_its_result_once_and_only_bad_ones_are_parked(cluster: Cluster, tmp_path):
-    def start():
-        command = [*mortal(), sys.executable, "-P", "-c", WORKER, cluster.endpoints]
+kv = paxoskv.sync.connect(sys.argv[1], timeout_s=60)
+paxoskv.sync.Queue(kv, "fails", ttl_s=60).start(lambda item: 1 / 0)
+paxoskv.sync.Queue(kv, "hangs", ttl_s=60).run_forever(lambda item: threading.Event().wait(), time_limit_s=0.1)
+"""
+REPORTED = {"parked items": "tasks", "failing items": "fails", "hung runs": "hangs", "overdue items": "hangs"}
+
+
+async def test_each_good_item_stores_its_result_once_and_the_bad_ones_are_parked_and_reported(
+    cluster: Cluster, tmp_path
+):
+    def start(program=WORKER):
+        command = [*mortal(), sys.executable, "-P", "-c", program, cluster.endpoints]
         worker = stack.enter_context(subprocess.Popen(command, env=environment(), stderr=log))
         stack.callback(worker.kill)
         return worker
@@ -51,13 +64,23 @@ async def test_each_good_item_stores_its_result_once_and_only_bad_ones_are_parke
         await asyncio.sleep(0.1)
         return not await queue.size()
 
+    async def is_reported():
+        await asyncio.sleep(2)
+        command = [sys.executable, "-m", "paxoskv", "doctor", "-o", "json", "--endpoints", cluster.endpoints]
+        doctor = await asyncio.to_thread(subprocess.run, command, env=environment(), capture_output=True, text=True)
+        return dict(re.findall(r"queues with ([a-z ]+): '(\w+)'\.", doctor.stdout)) == REPORTED
+
     async with connect(cluster.endpoints) as kv:
+        await Queue(kv, "fails").put("bad")
+        await Queue(kv, "hangs").put_all(["bad", "waits behind it"])
         queue = Queue(kv, "tasks")
         await queue.put_all(BAD + GOOD)
         with ExitStack() as stack:
             log = stack.enter_context((tmp_path / "workers.log").open("a"))
+            start(STUCK_WORKER)
             workers = [start() for _ in range(3)]
             await eventually(is_drained, 180)
+            await eventually(is_reported, 180)
         stored = {entry.key.decode(): entry.value async for entry in kv.scoped("stored/").scan("")}
         reasons = {item.value.decode(): item.error async for item in queue.parked()}
     assert stored == dict.fromkeys(GOOD, b"1")
