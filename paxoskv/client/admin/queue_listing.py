@@ -96,12 +96,15 @@ async def key_pages(
         records = {
             one.key.removeprefix(keys.records): record for one in entries if (record := decode(one.value, Record))
         }
-        stored = await _each(access, [keys.item(one.number) for one in records.values() if one.look_ms is None])
+        numbers = [one.number for one in records.values() if one.look_ms is None]
+        stored = await _each(access, [*map(keys.item, numbers), *map(keys.origin, numbers)])
         stored |= await _beside(access, [keys.unread(name) for name, one in records.items() if one.cron])
         rows = []
         for name, record in records.items():
             item, unread = stored.get(keys.item(record.number)), Unread.of(_value(stored, keys.unread(name)), record)
-            if record.look_ms is not None or item is not None:
+            origin = decode(_value(stored, keys.origin(record.number)), Origin)
+            is_removed = origin is not None and origin.is_replaced  # Only its last run is left.
+            if record.look_ms is not None or (item is not None and not is_removed):
                 key, value = name.decode(errors="backslashreplace"), record.value if item is None else item.value
                 error = None if unread is None else unread.error
                 rows.append(ListedKey(key, value, record.due_s, record.cron, record.timezone, error))

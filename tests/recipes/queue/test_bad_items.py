@@ -274,7 +274,9 @@ async def test_a_block_can_remove_its_own_key_also_around_another_block(kv):
     for key in "outer", "inner":
         await queue.put("v", key=key)
     async with (outer := queue.claim(0)), (inner := queue.claim(0)):
-        assert [await queue.remove(key) for key in ("outer", "inner", "inner")] == [True, True, False]
+        assert await queue.remove("outer")
+        assert [key async for key, _ in queue.scheduled()] == ["inner"]
+        assert [await queue.remove("inner") for _ in range(2)] == [True, False]
         await inner.finish([ops.incr("result")])
         await outer.finish([ops.incr("result")])
     assert ((await kv.get("result")).value, await queue.size()) == (b"2", 0)
