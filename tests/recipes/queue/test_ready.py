@@ -9,7 +9,7 @@ import pytest
 
 from paxoskv import BadRequest, LeaseLost, Park, Queue, Retry, TooLarge, ops, sync
 from tests.recipes.queue.programs import after
-from tests.recipes.queue.queues import filled
+from tests.recipes.queue.queues import filled, only_operations
 
 pytestmark = pytest.mark.usefixtures("either_way")
 HOUR_S = 3600
@@ -191,3 +191,11 @@ async def test_a_cancelled_call_returns_its_item_at_once(kv):
     await asyncio.wait([running])
     assert running.cancelled()
     assert await queue.run_ready(repr) == 1
+
+
+@only_operations
+async def test_a_paused_queue_runs_nothing(program, queue):
+    await program.do(queue.put, "a")
+    await program.do(queue.put, "b", at=after(60))
+    await program.do(queue.pause)
+    assert await program.do(queue.run_ready, repr, until=after(HOUR_S)) == 0
