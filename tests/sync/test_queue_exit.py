@@ -90,10 +90,13 @@ def test_a_thread_that_outlasts_the_stop_and_its_process_costs_its_item_nothing(
 def work(item):
     act()
     time.sleep(600)
-
-paxoskv.recipes.queue.worker.Worker._stop_timeout_s = property(lambda _: 0, lambda *_: None)
 """
-    command = [sys.executable, "-c", PROGRAM + hanging + ENDS[end], node.endpoint]
+    command = [
+        sys.executable,
+        "-c",
+        PROGRAM + hanging + ENDS[end].replace("(work)", "(work, stop_timeout_s=0)"),
+        node.endpoint,
+    ]
     subprocess.run(command, capture_output=True, timeout=100, check=True)
     with (claim := queue.claim(0)) as item:
         assert (item.attempts, claim._aio._taken.tally) == (2, Tally(stopped=1))
