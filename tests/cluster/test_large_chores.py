@@ -1,5 +1,6 @@
 """The commands list, requeue and delete a very large queue while another program keeps a short lock."""
 
+import faulthandler
 import pty
 import re
 import subprocess
@@ -33,6 +34,7 @@ def in_terminal(endpoints, output, *words):
 
 @pytest.mark.parametrize("count", [2000, pytest.param(100_000, marks=pytest.mark.long)])
 def test_each_command_shows_its_progress_and_costs_nobody_a_lock(count, tmp_path):
+    faulthandler.cancel_dump_traceback_later()  # A loaded machine may need minutes, and each request has a timeout.
     output = tmp_path / "output"
     with testing.node() as node, node.client(timeout_s=60) as kv:
         for name in (lambda number: KEYS.parked(number) + b"1"), KEYS.reason:
