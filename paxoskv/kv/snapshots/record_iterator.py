@@ -50,7 +50,7 @@ class RecordIterator:
                 if size > bytes_max:
                     break
         else:
-            if not found and not order.count(self.next_key, b""):
+            if not found and order.first(self.next_key) is None:
                 return self._deleted(keys_max, bytes_max)
         return found
 

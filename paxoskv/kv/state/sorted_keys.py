@@ -8,13 +8,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, chain, filterfalse, pairwise
 
 CHUNK_KEYS_MAX = 2048
-"""An insertion moves half a chunk. After a change, the first count of a long interval visits every chunk."""
+"""An insertion moves half a chunk."""
 CHUNK_KEYS_MIN = 256
 
 _FILTERED_PER_SEARCH = 10
 """The search for one key takes as long as filtering this many."""
-_FEW_CHUNKS = 64
-"""Adding up the sizes of so many chunks takes as long as finding the ends of an interval."""
 
 
 class SortedKeys:
@@ -22,15 +20,16 @@ class SortedKeys:
 
     _chunks: sorted lists, which have at least CHUNK_KEYS_MIN keys unless there is only one.
     _borders: what separates them. `_chunks[n]` has the keys from `_borders[n - 1]` to before `_borders[n]`.
-    _ranks: how many keys come before each chunk, if a count has needed that since the last change.
+    _sums: a Fenwick tree, in which `_sums[n]` is the number of keys in `_chunks[n & (n - 1) : n]`. It is empty unless a
+    count has needed it since chunks were last joined or divided.
     """
 
-    __slots__ = ("_borders", "_chunks", "_ranks")
+    __slots__ = ("_borders", "_chunks", "_sums")
 
     def __init__(self, keys: Iterable[bytes] = ()) -> None:
         self._chunks = [sorted(keys)]
         self._borders: list[bytes] = []
-        self._ranks: list[int] | None = None
+        self._sums: list[int] = []
         self._balance(0)
 
     def __bool__(self) -> bool:
@@ -43,7 +42,8 @@ class SortedKeys:
         """Add a key that is absent."""
         chunk = self._chunks[number := bisect_right(self._borders, key)]
         insort(chunk, key)
-        self._ranks = None
+        if self._sums:
+            self._update_sums(number, 1)
         if len(chunk) > CHUNK_KEYS_MAX:
             self._balance(number)
 
@@ -52,35 +52,40 @@ class SortedKeys:
         chunk = self._chunks[number := bisect_right(self._borders, key)]
         removed = chunk.pop(bisect_left(chunk, key))
         assert removed == key, f"{key!r} is absent"
-        self._ranks = None
+        if self._sums:
+            self._update_sums(number, -1)
         if len(chunk) < CHUNK_KEYS_MIN and self._borders:
             self._balance(number)
 
     def add_all(self, keys: Sequence[bytes]) -> None:
         """Add sorted keys that are absent."""
-        start, self._ranks = 0, None
+        start = 0
         while start < len(keys):
             number, stop = self._chunk_from(keys, start)
             chunk = self._chunks[number]
             if (at := bisect_left(chunk, keys[start])) < len(chunk):
                 stop = bisect_right(keys, chunk[at], start, stop)
             chunk[at:at] = keys[start:stop]
+            self._update_sums(number, stop - start)
             if len(chunk) > CHUNK_KEYS_MAX:
                 self._balance(number)
             start = stop
 
     def discard_all(self, keys: Sequence[bytes]) -> None:
         """Remove those of some sorted keys that are present."""
-        start, self._ranks = 0, None
+        start = 0
         while start < len(keys):
             number, stop = self._chunk_from(keys, start)
-            _discard(self._chunks[number], keys[start:stop])
+            size = len(chunk := self._chunks[number])
+            _discard(chunk, keys[start:stop])
+            self._update_sums(number, len(chunk) - size)
             self._balance(number)
             start = stop
 
     def between(self, start: bytes, end: bytes, descending: bool = False) -> Iterator[bytes]:
         """Yield the keys of an interval. Consume the iterator before the next change."""
-        chunks, first, at, last, stop = self._chunks, *self._places(start, end)
+        chunks = self._chunks
+        first, at, last, stop = self._places(start, end)
         if first == last:
             return _part(chunks[first], at, stop, descending)
         head, tail = _part(chunks[first], at, len(chunks[first]), descending), _part(chunks[last], 0, stop, descending)
@@ -98,11 +103,17 @@ class SortedKeys:
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys an interval has."""
         first, at, last, stop = self._places(start, end)
-        if last - first <= _FEW_CHUNKS:
-            return sum(map(len, self._chunks[first:last])) + stop - at
-        if self._ranks is None:
-            self._ranks = list(accumulate(map(len, self._chunks), initial=0))
-        return self._ranks[last] - self._ranks[first] + stop - at
+        count, sums = stop - at, self._sums
+        if first < last and not sums:
+            ranks = list(accumulate(map(len, self._chunks), initial=0))
+            sums += [rank - ranks[number & (number - 1)] for number, rank in enumerate(ranks)]
+        while last > first:
+            count += sums[last]
+            last &= last - 1
+        while first > last:
+            count -= sums[first]
+            first &= first - 1
+        return count
 
     def every(self, step: int) -> Iterator[bytes]:
         """Yield the first key, and then each one that is `step` places further on."""
@@ -125,6 +136,13 @@ class SortedKeys:
         number = bisect_right(borders := self._borders, keys[start])
         return number, bisect_left(keys, borders[number], start) if number < len(borders) else len(keys)
 
+    def _update_sums(self, number: int, growth: int) -> None:
+        """Take note that a chunk has grown by so many keys."""
+        sums, at = self._sums, number + 1
+        while at < len(sums):
+            sums[at] += growth
+            at += at & -at
+
     def _balance(self, number: int) -> None:
         """Join a chunk that is too small with its neighbor, and divide one that is too large."""
         chunks, borders = self._chunks, self._borders
@@ -132,11 +150,13 @@ class SortedKeys:
             number = min(number, len(borders) - 1)
             chunks[number] += chunks.pop(number + 1)
             del borders[number]
+            self._sums.clear()
         if (size := len(chunk := chunks[number])) > CHUNK_KEYS_MAX:
             count = 2 * size // CHUNK_KEYS_MAX
             cuts = [size * one // count for one in range(count + 1)]
             chunks[number : number + 1] = [chunk[start:stop] for start, stop in pairwise(cuts)]
             borders[number:number] = [chunk[cut] for cut in cuts[1:-1]]
+            self._sums.clear()
 
 
 def _part(chunk: list[bytes], start: int, stop: int, descending: bool) -> Iterator[bytes]:

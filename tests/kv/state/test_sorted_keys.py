@@ -39,7 +39,6 @@ def change(random, ordered, present):
 def test_every_read_agrees_with_a_sorted_list_after_every_change(seed, chunk_keys_min, monkeypatch):
     monkeypatch.setattr(sorted_keys, "CHUNK_KEYS_MIN", chunk_keys_min)
     monkeypatch.setattr(sorted_keys, "CHUNK_KEYS_MAX", 8 * chunk_keys_min)
-    monkeypatch.setattr(sorted_keys, "_FEW_CHUNKS", 2)
     random = Random(seed)
     ordered = SortedKeys(present := set(some_keys(random)))
     for _ in range(1000):
@@ -56,3 +55,21 @@ def test_every_read_agrees_with_a_sorted_list_after_every_change(seed, chunk_key
         sizes = list(map(len, ordered._chunks))
         assert max(sizes) <= 8 * chunk_keys_min
         assert len(sizes) == 1 or min(sizes) >= chunk_keys_min
+
+
+def test_a_count_after_a_write_does_not_visit_every_chunk():
+    """Each page of a range counts its interval, and a busy store has changed between any two pages."""
+
+    class Chunks(list):
+        visits = 0
+
+        def __iter__(self):
+            self.visits += 1
+            return super().__iter__()
+
+    ordered = SortedKeys(b"%06d" % number for number in range(100_000))
+    ordered._chunks = chunks = Chunks(ordered._chunks)
+    for added, key in enumerate(KEYS, 1):
+        ordered.add(key)
+        assert ordered.count(b"", b"") == 100_000 + added
+    assert chunks.visits == 1
