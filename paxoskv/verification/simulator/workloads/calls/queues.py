@@ -10,6 +10,7 @@ from paxoskv.verification.simulator.workloads.calls.context import ANY, Call, Ca
 _QUEUE = b"w/.queue/"
 _NOW_S = 100.0
 """The state machine has no clock, so all consumers can claim this time."""
+_NOW_MS = int(_NOW_S * 1000)
 
 
 async def enqueue(context: CallContext) -> None:
@@ -30,18 +31,18 @@ async def work(context: CallContext) -> None:
     """Claim items under a new lease. Then end their claims, or leave that to the lease."""
     rng = context.rng
     lease = (1 << 53) + rng.getrandbits(48)
-    claiming = raw.EXCHANGE, _QUEUE, (), (), 2, lease, int(_NOW_S * 1000), 300, rng.randrange(4)
+    claiming = raw.EXCHANGE, _QUEUE, (), (), 2, lease, _NOW_MS, 300, rng.randrange(4)
     if not (reply := await _write(context, commands.ACQUIRE, claiming, lease, 1000, (b"host", 1, 0), b"")):
         return
     _, revision, _, _, ((_, items, _, _), _) = reply
     hows = (raw.DONE, 0), (raw.DONE, 0), (raw.RETURN, 0), (raw.RETURN, 200)
     ends = tuple(
-        (item[0], revision, how, rng.randrange(5), delay_ms, b"", rng.random() < 0.5)
+        (item[0], revision, how, rng.randrange(5), delay_ms, b"", rng.random() < 0.5, _NOW_MS)
         for item in items
         for how, delay_ms in [rng.choice(hows)]
     )
     if ends and rng.random() < 0.8:
-        reply = await _write(context, raw.TXN, (raw.EXCHANGE, _QUEUE, ends, (), 1, 0, int(_NOW_S * 1000), 300, 0))
+        reply = await _write(context, raw.TXN, (raw.EXCHANGE, _QUEUE, ends, (), 1, 0, _NOW_MS, 300, 0))
         if reply and CLAIM_ENDED in reply[4][0][0]:
             context.judge.marks.hit("claim ended")
 
