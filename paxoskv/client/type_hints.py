@@ -2,7 +2,7 @@
 
 import annotationlib
 import typing
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, MutableMapping, MutableSequence, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from types import NoneType, get_original_bases
@@ -10,6 +10,11 @@ from typing import Annotated, Any, TypeAliasType, TypeVar, TypeVarTuple, Union, 
 
 type _Arguments = Mapping[Any, tuple[Any, ...]]
 """The types that each type parameter stands for. Only one such as `*Ts` has more or fewer than one."""
+
+_OPEN_TYPES = (
+    *(Any, object, dict, frozendict, list, tuple),
+    *(Collection, Mapping, MutableMapping, MutableSequence, Sequence),
+)
 
 
 @contextmanager
@@ -69,6 +74,22 @@ def field_types(kind: Any) -> dict[str, Any]:
     """Return the annotations of a class such as `Box[int]`, with its arguments filled in. Raises: NameError."""
     hints = get_type_hints(origin_of(kind), include_extras=True)
     return {name: in_class(kind, name, hint) for name, hint in hints.items()}
+
+
+def is_partly_untyped(hint: Any, outer: tuple[object, ...] = ()) -> bool:
+    """Whether a type leaves a part open, as `dict[str, Any]` and `list` do. The fields of objects do not count.
+
+    outer: the types around this one, which it may contain again. Raises: NameError.
+    """
+    bare, _ = unwrapped(hint)
+    if bare in outer:
+        return False
+    origin, parts = origin_of(bare), get_args(bare)
+    if typing.is_typeddict(origin) or hasattr(origin, "_field_defaults"):  # The second is a named tuple.
+        parts = tuple(field_types(bare).values()) or (Any,)
+    elif not parts:
+        return origin in _OPEN_TYPES
+    return any(is_partly_untyped(part, (*outer, bare)) for part in parts)
 
 
 def in_class(kind: Any, name: str, hint: Any) -> Any:

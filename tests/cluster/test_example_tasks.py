@@ -41,6 +41,7 @@ MORE_TESTS = """
 
 from django.contrib.sessions.models import Session
 from django.tasks import signals
+from django.utils.safestring import mark_safe
 from shop.tasks import count_sessions, greet
 
 
@@ -61,7 +62,7 @@ class MoreTests(TestCase):
         for signal in signals.task_enqueued, signals.task_started, signals.task_finished:
             signal.connect(note)
         with self.captureOnCommitCallbacks(execute=True):
-            greet.enqueue("ana")
+            greet.enqueue(mark_safe("ana"))  # This is what a template gives.
             greet.enqueue(7)
         self.assertRaises(TypeError, queue().run_ready)
         assert seen == ["READY", "READY", "RUNNING", "SUCCESSFUL", "RUNNING", "FAILED"]

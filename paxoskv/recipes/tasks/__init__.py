@@ -1,5 +1,6 @@
 """A queue whose items are calls of functions.
 
 Where to start reading: `tasks` (the queue), then `task` (one function, and the stored form of its calls). `arguments`
-converts the arguments of a call, and `registry` finds the function for an item.
+matches a call with the function's parameters, `values` converts each argument, and
+`registry` finds the function for an item.
 """

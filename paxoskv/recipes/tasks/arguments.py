@@ -1,46 +1,61 @@
-"""Converts the arguments of a function to JSON and back, each by its annotation. Neither direction drops any data."""
+"""Matches the arguments of a call with the parameters of its function, and finds the type of each."""
 
 import inspect
 from annotationlib import Format
 from collections.abc import Callable, Mapping
 from functools import partial
-from inspect import BoundArguments, Parameter
+from inspect import BoundArguments, Parameter, Signature
 from types import GenericAlias, SimpleNamespace
 from typing import Any, get_type_hints
 
 from msgspec import Raw
 
-from paxoskv.client.codecs import JSON, CheckedCodec, codec_of_type
-from paxoskv.client.read_back import check_same_types
+from paxoskv.client.codecs import CheckedCodec, codec_of_type
 from paxoskv.client.type_hints import naming_undefined, unwrapped
-from paxoskv.client.unknown_fields import unknown_names
 from paxoskv.errors import BadRequest, InvalidValue
 from paxoskv.internal.untrusted_input import shown
+from paxoskv.recipes.tasks.values import decoded, encoded
 
-_NEEDS_TYPE = "Give the parameter a type, such as a dataclass: without one, it takes only what JSON has"
+_VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
+_IF_FILLED_IN = (
+    "If its decorator fills in a parameter, give that parameter a default and fill it in by keyword, or let the wrapper"
+    " declare its own parameters in place of `*args` and `**kwargs`"
+)
 
 
 class Arguments:
-    """The parameters of one function. Raises: TypeError if one has a type that cannot be stored.
+    """The parameters of one function. Raises: TypeError if a required one has a type that cannot be stored.
 
     Each argument is stored under the name of its parameter, so parameters may change their order between releases.
     An argument that the caller has left out is not stored, and gets the default of the worker.
     """
 
     def __init__(self, function: Callable[..., object]) -> None:
-        self._signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+        self._function = function
+        self._signature, own = _signatures_of(function)
+        self._is_passed_on = own.parameters.keys() != self._signature.parameters.keys()
         parameters = self._signature.parameters.values()
-        self._codecs = {one.name: _codec_of(function, one) for one in parameters}
+        self._codecs: dict[str, CheckedCodec[Any] | None] = {}
         self._rest = next((one.name for one in parameters if one.kind is Parameter.VAR_KEYWORD), None)
-        self._named = self._codecs.keys() - {self._rest}
+        self._named = self._signature.parameters.keys() - {self._rest}
         self._required = {one.name for one in parameters if _is_required(one)}
         self._needs_positions = any(
             one.kind in (Parameter.POSITIONAL_ONLY, Parameter.VAR_POSITIONAL) for one in parameters
         )
+        # A wrapper may have other names for the first parameters, or look for them in its `*args`.
+        self._prefers_positions = self._is_passed_on and any(
+            one.kind not in (Parameter.KEYWORD_ONLY, Parameter.VAR_KEYWORD) for one in own.parameters.values()
+        )
+        for one in parameters:
+            if _is_required(one):  # Any other may hold something that no call passes, such as a connection.
+                self._codec_for(one.name)
 
     def encode(self, args: tuple[object, ...], kwargs: Mapping[str, object]) -> dict[str, Raw]:
         """Return the JSON of each argument. Raises: TypeError, and BadRequest for one that would not come back."""
-        given = self._signature.bind(*args, **kwargs).arguments
+        try:
+            given = self._signature.bind(*args, **kwargs).arguments
+        except TypeError as error:
+            raise self._mistake(str(error)) from None
         if self._rest in given:
             further = given.pop(self._rest)
             if taken := further.keys() & self._named:
@@ -49,7 +64,7 @@ class Arguments:
         stored = {}
         for name, value in given.items():
             try:
-                stored[name] = Raw(_encoded(self._codecs[self._parameter_for(name)], value))
+                stored[name] = Raw(encoded(self._codec_for(name), value))
             except (BadRequest, ValueError) as error:
                 raise BadRequest(f"the argument {name!r} would not come back: {error}") from None
         return stored
@@ -63,35 +78,57 @@ class Arguments:
         values = {}
         for name, data in stored.items():
             try:
-                values[name] = _decoded(self._codecs[self._parameter_for(name)], bytes(data))
-            except ValueError as error:
+                values[name] = decoded(self._codec_for(name), bytes(data))
+            except (TypeError, ValueError) as error:
                 raise InvalidValue(f"it cannot read the argument {shown(name)}: {error}") from None
-        if not self._needs_positions:
+        if not self._needs_positions and not self._prefers_positions:
             return (), values
         bound = BoundArguments(self._signature, {name: values.pop(name) for name in self._named & values.keys()})
-        bound.apply_defaults()
+        if self._needs_positions:
+            bound.apply_defaults()
         return bound.args, bound.kwargs | values
 
-    def _parameter_for(self, name: str) -> str:
-        return name if name in self._named or self._rest is None else self._rest
+    def _codec_for(self, argument: str) -> CheckedCodec[Any] | None:
+        """Raises: TypeError."""
+        name = argument if argument in self._named or self._rest is None else self._rest
+        if name not in self._codecs:
+            try:
+                self._codecs[name] = _codec_of(self._function, self._signature.parameters[name])
+            except TypeError as error:
+                raise self._mistake(f"the parameter {name!r} has a type that no typed view takes: {error}") from None
+        return self._codecs[name]
+
+    def _mistake(self, text: str) -> TypeError:
+        return TypeError(f"{text}. {_IF_FILLED_IN}" if self._is_passed_on else text)
+
+
+def _signatures_of(function: Callable[..., object]) -> tuple[Signature, Signature]:
+    """Return what a function takes, and what its outermost wrapper declares.
+
+    A wrapper with `*args` or `**kwargs` takes what it wraps. Any other says itself what it takes.
+    """
+    if not inspect.isfunction(function):
+        signature = inspect.signature(function, annotation_format=Format.FORWARDREF)
+        return signature, signature
+    own = inspect.signature(function, follow_wrapped=False, annotation_format=Format.FORWARDREF)
+    passes_on = any(one.kind in _VARIADIC for one in own.parameters.values())
+    if passes_on and hasattr(function, "__wrapped__") and not hasattr(function, "__signature__"):
+        return _signatures_of(function.__wrapped__)[0], own
+    return own, own
 
 
 def _is_required(parameter: Parameter) -> bool:
-    is_variadic = parameter.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
-    return not is_variadic and parameter.default is Parameter.empty
+    return parameter.kind not in _VARIADIC and parameter.default is Parameter.empty
 
 
 def _codec_of(function: Callable[..., object], parameter: Parameter) -> CheckedCodec[Any] | None:
     """Return the codec of a parameter, or None if it has no type. Raises: TypeError."""
-    try:
-        with naming_undefined():
-            hint = Any if parameter.annotation is Parameter.empty else _resolved(function, parameter.annotation)
-            is_untyped = unwrapped(hint)[0] in (Any, object)
-        if parameter.kind is Parameter.VAR_POSITIONAL:
-            hint, is_untyped = GenericAlias(tuple, (hint, ...)), False
-        return None if is_untyped else codec_of_type(hint)
-    except TypeError as error:
-        raise TypeError(f"the parameter {parameter.name!r} has a type that no typed view takes: {error}") from None
+    with naming_undefined():
+        hint = Any if parameter.annotation is Parameter.empty else _resolved(function, parameter.annotation)
+        is_untyped = unwrapped(hint)[0] in (Any, object)
+    if parameter.kind is Parameter.VAR_POSITIONAL:
+        hint, is_untyped = GenericAlias(tuple, (hint, ...)), False
+    return None if is_untyped else codec_of_type(hint)
 
 
 def _resolved(function: Callable[..., object], annotation: object) -> Any:
@@ -102,32 +139,3 @@ def _resolved(function: Callable[..., object], annotation: object) -> Any:
     own_types = {one.__name__: one for one in getattr(source, "__type_params__", ())}
     holder = SimpleNamespace(__annotations__={"it": annotation})
     return get_type_hints(holder, getattr(source, "__globals__", {}), own_types, include_extras=True)["it"]
-
-
-def _encoded(codec: CheckedCodec[Any] | None, value: object) -> bytes:
-    """Raises: BadRequest, InvalidValue."""
-    if codec is None:
-        try:
-            data = JSON.encode(value)
-        except BadRequest as error:
-            raise BadRequest(f"{error}. {_NEEDS_TYPE}") from None
-        if JSON.decode(data) != value:
-            raise BadRequest(f"JSON has no tuples, and only text as the keys of a dict. {_NEEDS_TYPE}")
-        return data
-    data, read = codec.checked_round_trip(value)
-    check_same_types(value, data, read)
-    _refuse_unknown(codec, data, read)  # A dict may stand for an object, and have a key that every worker would refuse.
-    return data
-
-
-def _decoded(codec: CheckedCodec[Any] | None, data: bytes) -> object:
-    """Raises: ValueError."""
-    if codec is None:
-        return JSON.decode(data)
-    _refuse_unknown(codec, data, value := codec.decode(data))
-    return value
-
-
-def _refuse_unknown(codec: CheckedCodec[Any], data: bytes, value: object) -> None:
-    if names := unknown_names(codec, data, value):
-        raise InvalidValue(f"its type has no field {shown(names[0])}")

@@ -38,6 +38,10 @@ class Task[**P, R]:
     def __repr__(self) -> str:
         return f"<Task {self.name!r}>"
 
+    def __reduce__(self) -> str:
+        """Be pickled by name, as the function was before it became a task, so that a pool of processes can call it."""
+        return getattr(self, "__qualname__", self.name)
+
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> R:
         """Call the function without the queue."""
         return self._function(*args, **kwargs)

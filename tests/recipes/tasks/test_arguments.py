@@ -1,6 +1,8 @@
 """What the arguments of a task become in an item, and which function can read them."""
 
+import inspect
 import json
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -57,6 +59,43 @@ class Point(NamedTuple):
 
 class Color(Enum):
     RED = "red"
+
+
+class Loose(pydantic.BaseModel):
+    extra: dict[str, Any] = {}
+    tags: set[str] = set()
+    cache: int = pydantic.Field(0, exclude=True)
+
+
+class Price(pydantic.BaseModel):
+    cents: Annotated[int, pydantic.AfterValidator(lambda euros: euros * 100)]
+
+
+class Notes(TypedDict):
+    any: Any
+
+
+@dataclass(frozen=True)
+class Group:
+    name: str
+    members: frozenset[int]
+
+
+class Markup(str):
+    def __str__(self):
+        return self
+
+
+class Count(int): ...
+
+
+class Weight(float): ...
+
+
+class Moment(datetime): ...
+
+
+class Session: ...
 
 
 NOW = datetime(2030, 1, 31, tzinfo=UTC)
@@ -117,6 +156,44 @@ def test_an_argument_comes_back_with_its_type(hint, value):
 
 
 @pytest.mark.parametrize(
+    ("hint", "value", "expected"),
+    [
+        (float, 1, 1.0),
+        (Sequence[int], (1, 2), [1, 2]),
+        (Collection[int], {1}, [1]),
+        (Order, Order((Line("a"),)), Order([Line("a")])),
+        (Loose, Loose(cache=7), Loose()),
+        (str, Markup("<p>"), "<p>"),
+        (dict[str, Any], {"body": Markup("<p>")}, {"body": "<p>"}),
+        (int, Count(7), 7),
+        (float, Weight(0.5), 0.5),
+        (datetime, Moment(2030, 1, 31, tzinfo=UTC), NOW),
+    ],
+    ids=str,
+)
+def test_an_argument_that_stands_for_the_declared_type_comes_back_as_that(hint, value, expected):
+    read = run(taking(hint), task_of(taking(hint)).call(value))
+    assert (read, type(read)) == (expected, type(expected))
+
+
+@pytest.mark.parametrize(
+    ("hint", "make"),
+    [
+        (set[int], set),
+        (list[frozenset[int]], lambda numbers: [frozenset(numbers), frozenset([1])]),
+        (dict[str, Group], lambda numbers: {"b": Group("b", frozenset(numbers)), "a": Group("a", frozenset())}),
+        (set[Group], lambda numbers: {Group(str(number), frozenset(numbers)) for number in numbers}),
+        (Loose, lambda numbers: Loose(tags={str(number) for number in numbers})),
+    ],
+    ids=["alone", "list", "dict", "set", "model"],
+)
+def test_equal_sets_give_equal_items_in_whatever_order_a_process_holds_them(hint, make):
+    numbers, task = range(0, 64 * 1024, 1024), task_of(taking(hint))  # They collide, so their order is that of adding.
+    assert task.call(make(numbers)) == task.call(make(numbers[::-1]))
+    assert run(taking(hint), task.call(make(numbers))) == make(numbers)
+
+
+@pytest.mark.parametrize(
     ("hint", "value"),
     [
         (str, 7),
@@ -134,6 +211,14 @@ def test_an_argument_comes_back_with_its_type(hint, value):
         (dict[str, Any], {"line": Line("a")}),
         (dict[str, Any], {"by number": {1: "a"}}),
         (Options, {"color": "red", "size": 1}),
+        (dict[str, Any], {"ids": {1}}),
+        (dict[str, Any], {"at": (1, 2)}),
+        (dict[str, Any], {"at": Moment(2030, 1, 31, tzinfo=UTC)}),
+        (list, [{1}]),
+        (Order, Order([], {"ids": {1}})),
+        (Loose, Loose(extra={"ids": {1}})),
+        (Notes, {"any": {1}}),
+        (Price, Price(cents=5)),
         (Any, NOW),
         (None, Line("a")),
         (None, (1, 2)),
@@ -191,6 +276,40 @@ def test_methods_partials_decorated_and_generic_functions_are_tasks():
     decorated = wraps(Mailer().__call__)(lambda *args, **kwargs: Mailer()(*args, **kwargs))
     for function in Mailer(), Mailer().__call__, partial(two, 1), decorated, generic:
         assert run(function, task_of(function).call(Line("a"))) == Line("a")
+
+
+def test_a_decorator_may_fill_in_an_argument():
+    def first(session: Session, line: Line):
+        return session, line
+
+    def last(line: Line, session: Session = None):
+        return session, line
+
+    def passing_on():
+        return wraps(first)(lambda *args, **kwargs: first(session, *args, **kwargs))
+
+    session, signed = Session(), passing_on()
+    signed.__signature__ = inspect.signature(partial(first, session))
+    declaring = wraps(first)(lambda line: first(session, line))
+    outer = wraps(declaring)(lambda *args, **kwargs: declaring(*args, **kwargs))
+    by_keyword = wraps(last)(lambda *args, **kwargs: last(*args, session=session, **kwargs))
+    for function in declaring, outer, by_keyword, signed:
+        assert run(function, task_of(function).call(Line("a"))) == (session, Line("a"))
+    with pytest.raises(TypeError, match=r"the parameter 'session' .* If its decorator fills in a parameter"):
+        task_of(passing_on()).call(Line("a"))
+    with pytest.raises(TypeError, match="the parameter 'session' has a type that no typed view takes"):
+        task_of(last).call(Line("a"), session)
+    with pytest.raises(Retry, match="cannot read the argument 'session'"):
+        run(last, stored(line={"sku": "a"}, session=1))
+
+
+def test_a_wrapper_gets_the_arguments_in_a_way_that_it_takes():
+    def send(line: Line, urgent: bool = False):
+        return line, urgent
+
+    for wrapper in lambda *args: send(*args), lambda one, **more: send(one, **more), lambda **all: send(**all):
+        function = wraps(send)(wrapper)
+        assert run(function, task_of(function).call(Line("a"))) == (Line("a"), False)
 
 
 def test_a_worker_reads_the_calls_of_a_release_with_other_defaults_and_another_order():

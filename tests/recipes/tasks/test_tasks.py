@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from paxoskv import BadRequest, Park, Queue, Retry, Tasks, ops, sync
+from paxoskv import BadRequest, Park, Queue, Retry, Tasks, connect, ops, sync
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout
 from tests.recipes.queue.programs import after
 from tests.support import eventually
@@ -95,6 +95,14 @@ async def test_a_task_can_be_called_directly_and_then_has_no_item(program, tasks
     await program.do(tasks.put, double.call(1))
     with pytest.raises(LookupError, match="run_ready"):
         await asyncio.to_thread(after_a_run)
+
+
+@Tasks(connect("a:1", wait=False), "name").task(name="other")
+def of_the_module() -> None: ...
+
+
+def test_a_task_can_be_sent_to_another_process_as_its_function_could():
+    assert pickle.loads(pickle.dumps(of_the_module)) is of_the_module  # noqa: S301 - the test's own bytes
 
 
 async def test_a_name_outlasts_that_of_the_function_and_a_task_can_have_two(kv):
