@@ -20,7 +20,7 @@ from paxoskv.errors import ClientClosed, OutcomeUnknown
 from paxoskv.recipes.base.endings import Ending
 from paxoskv.recipes.base.running import RunningWork
 from paxoskv.recipes.base.stoppable import STOP_S
-from paxoskv.recipes.base.work import Work, followed_by
+from paxoskv.recipes.base.work import Work, as_in_own_thread, followed_by
 from paxoskv.recipes.queue.batches import BATCH_VALUES_MAX, PutTally, to_values
 from paxoskv.recipes.queue.items import Item
 from paxoskv.recipes.queue.ready import Ran
@@ -138,10 +138,10 @@ class Queue(Part[aio.Queue]):
         check_item_work(work, None, is_blocking=True)
         asked: list[Work] = []
 
-        def call(item: Item, running: RunningWork) -> Awaitable[Ending]:
+        async def call(item: Item, running: RunningWork) -> Ending:
             # The context tells the work which run it belongs to. A worker's thread gets such a copy too.
             asked.append(partial(copy_context().run, self._attempt, work, item, running))
-            return lent.call()
+            return as_in_own_thread(await lent.call())
 
         lent: LentThread[Ran] = LentThread(self._aio._kv, lambda: asked.pop()())
         return lent.serve(self._running(), partial(self._aio._run_ready, work, call, until)).result()

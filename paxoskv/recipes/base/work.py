@@ -107,6 +107,13 @@ def _is_interrupt(error: BaseException) -> bool:
     return bool(patched_gevent() or patched_eventlet()) and _is_from_signal(error)
 
 
+def as_in_own_thread(ending: Ending) -> Ending:
+    """Return the ending of work in a lent thread as that of a thread of its own, in which an exit is no interrupt."""
+    return (
+        Ending(ending.error) if ending.is_interrupt and ending.error and not _is_from_signal(ending.error) else ending
+    )
+
+
 def _is_from_signal(error: BaseException) -> bool:
     """Whether a signal handler has raised an error.
 
