@@ -11,6 +11,7 @@ from paxoskv.client.results import Entry
 from paxoskv.errors import TooLarge
 from paxoskv.internal.time_budget import Steps
 from paxoskv.kv.command_schema import Amend
+from paxoskv.kv.operations import QUEUES
 from paxoskv.kv.queues.records import RECORD_BYTES_MAX
 from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, QueueLayout, end_of
 from paxoskv.net import protocol
@@ -19,6 +20,8 @@ from paxoskv.node.request_types import Caller, Refusal
 from paxoskv.web import key_edits
 from paxoskv.web.cluster_overview import NodeView
 from paxoskv.web.local_reads import ReadRequest, State, Work, read
+
+_UNFINISHED = "nothing was changed: until `paxoskv upgrade finish`, change queues with `paxoskv queues`"
 
 
 class PageAccess:
@@ -30,6 +33,11 @@ class PageAccess:
         self.revision = 0
         self._view = view
         self._caller = caller
+
+    @property
+    def awaits_upgrade(self) -> bool:
+        """Whether the log lacks the operations on queues. The first one would rule out a rollback (P35)."""
+        return QUEUES not in self._view.node.state.features
 
     async def run(self, work: Work) -> dict[str, Any]:
         """Run a read of the page in the queue's directory. Raises: Refusal unless the visitor may read all of it."""
@@ -56,6 +64,8 @@ class PageAccess:
         return time.time() + (0 if lease is None else lease.remaining_ms / 1000)
 
     async def amend(self, operation: Amend) -> Any:
+        if self.awaits_upgrade:
+            raise Refusal(protocol.BAD_REQUEST, _UNFINISHED)
         try:
             result = await key_edits.write(self._view.node, self._caller, (operation.op, *astuple(operation)))
         except Refusal as refusal:

@@ -94,7 +94,8 @@ def _report(state: State, access: PageAccess) -> Steps[dict[str, Any]]:
         raise NoValue("there is no such queue")
     report = yield from queue_lookup.report(state.view, access.name)
     may_change = user is not None and rights.allows_all(user, [(one, base, end_of(base)) for one in (READ, WRITE)])
-    return {**described_queue(report), "may_change": may_change, "mark": None}
+    changes = {"may_change": may_change and not access.awaits_upgrade, "awaits_upgrade": access.awaits_upgrade}
+    return {**described_queue(report), **changes, "mark": None}
 
 
 async def _first[T](pages: AsyncGenerator[Page[T]], is_wanted: Callable[[T], bool]) -> tuple[list[T], bytes | None]:

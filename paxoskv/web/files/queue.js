@@ -2,7 +2,7 @@
 
 import { answerTo } from "./answers.js";
 import { h } from "./draw.js";
-import { bytes, count, many, name, pending, when } from "./format.js";
+import { bytes, count, many, name, pending, prose, when } from "./format.js";
 import { toText } from "./ids.js";
 import { showHowToAllow, showReadOnly, who } from "./login.js";
 import { paged } from "./paging.js";
@@ -14,6 +14,7 @@ import { searchFor } from "./search.js";
 const STATES = ["ready", "claimed", "retrying", "parked"];
 const COLORS = { retrying: "warning", parked: "error" };
 const PAUSED = "This queue is paused: running work ends and puts go on, but no consumer takes anything.";
+const UNFINISHED = "This page changes queues after `paxoskv upgrade finish`. Until then use `paxoskv queues`.";
 
 export const queueQuestion = ({ queue, state, text, after, from }) => `queue${query({ id: queue, state, text, after, from })}`;
 
@@ -43,7 +44,7 @@ function summary(queue) {
   return [
     h("p", {}, showMarks(queue)),
     is_paused && h("p", { class: "note" }, PAUSED),
-    !may_change && whyReadOnly(),
+    !may_change && whyReadOnly(queue),
     may_change &&
       h(
         "p",
@@ -57,7 +58,8 @@ function summary(queue) {
   ];
 }
 
-function whyReadOnly() {
+function whyReadOnly({ awaits_upgrade }) {
+  if (awaits_upgrade) return h("p", { class: "quiet" }, prose(UNFINISHED));
   if (!who().may_write) return showReadOnly("You cannot change this queue");
   return h("p", { class: "quiet" }, "This queue is read-only, because your roles may not write it. ", showHowToAllow());
 }
