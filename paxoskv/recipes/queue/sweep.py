@@ -1,27 +1,21 @@
-"""Mends what a deletion by hand leaves behind.
-
-It deletes the origins, records and keys about earlier starts whose items have gone, and puts back the waiting key of
-each record that has lost it. No consumer would ever look at such a record again.
-"""
+"""Deletes the origins, records and keys about earlier starts whose items have gone, as after a deletion by hand."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
-from itertools import batched
 from typing import Any
 
 from paxoskv.client import ops
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
-from paxoskv.errors import QuotaExceeded, TooLarge
-from paxoskv.kv.queues.records import Origin, Record, decode, encode, used_up
+from paxoskv.errors import TooLarge
+from paxoskv.kv.queues.records import Origin, decode, encode, used_up
 from paxoskv.kv.recipe_keys.queue_keys import QueueLayout, digits
 from paxoskv.net.protocol import prefix_end
 from paxoskv.recipes.queue.operations import Writes
-from paxoskv.recipes.queue.schedules import read_each
 
 SWEEP_S = 60.0
-_PAGE_KEYS = 1000
+PAGE_KEYS = 1000
 _DELETIONS_MAX = 25
 """Each takes up to four operations of a transaction."""
 
@@ -39,7 +33,6 @@ class Sweeper:
         self._kv = kv
         self._keys = keys
         self._places: dict[bytes, int] = {}  # For each folder, this has the number at which its next page begins.
-        self._next_record = keys.records
         self._due_s: float | None = None
 
     async def sweep_if_due(self, must_stop: Callable[[], bool]) -> None:
@@ -48,47 +41,12 @@ class Sweeper:
         is_due = self._due_s is not None and now_s >= self._due_s
         if is_due or self._due_s is None:
             self._due_s = now_s + SWEEP_S
-        if is_due:
-            await self._mend_waiting(must_stop)
         while is_due and not must_stop():
             found = [
                 await self._sweep(folder, lambda _, one: [ops.delete(one.key)])
                 for folder in (keys.counters, keys.reasons, keys.suspects, keys.tallies)
             ]
             is_due = await self._sweep(keys.origins, self._of_origin) or any(found)
-
-    async def _mend_waiting(self, must_stop: Callable[[], bool]) -> None:
-        """Look at the next page of records, or at all pages if the counts prove that a waiting key is missing.
-
-        A record without a time ahead needs no waiting key, but it has an item, and so an origin.
-        """
-        keys = self._keys
-        counts = await asyncio.gather(*map(self._kv.count, (keys.records, keys.all_waiting, keys.origins)))
-        records, waiting, origins = (one.key_count for one in counts)
-        is_wanted = records != waiting
-        while is_wanted and not must_stop():
-            page = await self._kv.range(start=self._next_record, end=prefix_end(keys.records), limit=_PAGE_KEYS)
-            await self._put_back(page.entries)
-            has_more = page.more and bool(page.entries)
-            self._next_record = page.entries[-1].key + b"\0" if has_more else keys.records
-            is_wanted = has_more and records > waiting + origins
-
-    async def _put_back(self, records: Sequence[Entry]) -> None:
-        keys = self._keys
-        wanted = {
-            keys.waiting(record.look_ms, entry.key.removeprefix(keys.records)): entry
-            for entry in records
-            if (record := decode(entry.value, Record)) and record.look_ms is not None
-        }
-        stored = await read_each(self._kv, wanted)
-        steps: Writes = [  # A record may have changed since it was read, so each put checks again.
-            ops.txn([ops.modified(entry.key, "=", entry.modified)], [ops.put(key, b"")])
-            for key, entry in wanted.items()
-            if key not in stored
-        ]
-        with suppress(QuotaExceeded):  # A full store must not stop the consumer that empties it. A later sweep goes on.
-            for some in batched(steps, _DELETIONS_MAX, strict=False):
-                await self._apply(list(some))
 
     def _of_origin(self, number: int, entry: Entry) -> Writes:
         origin = decode(entry.value, Origin)
@@ -130,7 +88,7 @@ class Sweeper:
     async def _page(self, directory: bytes, first: int, keys_only: bool = True) -> tuple[dict[int, Entry], int | None]:
         """Return the next entries by their numbers, and the number after them, or None if no more follow."""
         start = directory + digits(first)
-        page = await self._kv.range(start=start, end=prefix_end(directory), limit=_PAGE_KEYS, keys_only=keys_only)
+        page = await self._kv.range(start=start, end=prefix_end(directory), limit=PAGE_KEYS, keys_only=keys_only)
         entries = {}
         for entry in page.entries:
             with suppress(ValueError):  # No queue has written that key.

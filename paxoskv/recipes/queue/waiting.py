@@ -11,6 +11,7 @@ from paxoskv.net import protocol
 from paxoskv.recipes.base.retry import RETRY_S, is_over
 from paxoskv.recipes.queue import fallback
 from paxoskv.recipes.queue.clock_check import trusted_now_ms
+from paxoskv.recipes.queue.mending import Mender
 from paxoskv.recipes.queue.operations import Operations
 from paxoskv.recipes.queue.sweep import Sweeper
 
@@ -30,6 +31,7 @@ class Waiting:
         self._base = operations.keys.base
         self._what = operations.what
         self._sweeper = Sweeper(self._kv, operations.keys)
+        self.mender = Mender(operations)
 
     async def until_ready(self, until_s: float | None, room: int = 1, takes_suspect: bool = True) -> bool:
         """Return True once an item is free or a key is due, and False if none is at the loop time `until_s`.
@@ -61,6 +63,7 @@ class Waiting:
     async def _look(self, ticket: int, room: int, takes_suspect: bool, wait_s: float) -> bool:
         """Return whether anything is ready. With room, wait for that for up to `wait_s`, or until a reason to ask."""
         kv, loop = self._kv, asyncio.get_running_loop()
+        self.mender.begin_if_due()
         until_s, now_ms = loop.time() + wait_s, await trusted_now_ms(kv, self._what)
         if await fallback.is_needed(kv):
             return await fallback.until_ready(kv, self._base, now_ms, max(wait_s, 0) if room else 0, takes_suspect)

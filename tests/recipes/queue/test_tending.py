@@ -11,7 +11,7 @@ from paxoskv.kv.queues.amendments import COPIED_BYTES_MAX
 from paxoskv.kv.recipe_keys.queue_keys import PICKS_MAX, QueueLayout
 from paxoskv.recipes.base import clock_periods
 from paxoskv.recipes.base.retry import cancel_all
-from paxoskv.recipes.queue import sweep
+from paxoskv.recipes.queue import mending, sweep
 from tests.recipes.queue.queues import fail, filled, only_operations, take
 
 pytestmark = pytest.mark.usefixtures("either_way")
@@ -190,9 +190,8 @@ async def test_running_work_ends_in_a_pause_and_its_worker_gets_no_further_item(
     await cancel_all(worker)
 
 
-@only_operations
 async def test_the_sweep_puts_back_a_waiting_key_that_was_deleted_by_hand(kv, monkeypatch):
-    monkeypatch.setattr(sweep, "_PAGE_KEYS", 2)
+    monkeypatch.setattr(mending, "PAGE_KEYS", 2)
     queue = Queue(kv, "name")
     for key in "abcdef":
         await queue.put("later", key=key, at=LATER)
@@ -200,3 +199,28 @@ async def test_the_sweep_puts_back_a_waiting_key_that_was_deleted_by_hand(kv, mo
     [waiting] = (await kv.range(KEYS.all_waiting, limit=1)).entries
     await kv.delete(waiting.key)
     assert await queue.get(sweep.SWEEP_S + 10) == b"lost"
+
+
+@pytest.mark.parametrize("how", ["get", "claim", "run_forever"])
+async def test_a_consumer_that_is_never_idle_puts_back_a_waiting_key_too(kv, how):
+    async def work(value):
+        seen.append(value)
+        await queue.put("busy")
+        await asyncio.sleep(1)
+
+    async def work_on(item):
+        await work(item.value)
+
+    async def consume():
+        if how == "run_forever":
+            await queue.run_forever(work_on)
+        while True:
+            await work(await take(queue, how, 0))
+
+    queue, seen = await filled(kv, "busy", "busy", "busy"), []
+    await queue.put("lost", key="k", at=EARLIER)
+    await kv.delete_range(KEYS.all_waiting)
+    consuming = asyncio.create_task(consume())
+    await asyncio.sleep(sweep.SWEEP_S + 10)
+    await cancel_all(consuming)
+    assert seen.count(b"lost") == 1
