@@ -1,5 +1,6 @@
 """Counts all queues for the metrics and the page's overview. Those need no login, so they get sums, not names."""
 
+import glob
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -46,7 +47,8 @@ class QueueCensus:
 
 def count(machine: Machine, timekeeper: Timekeeper, named: str) -> Steps[QueueCensus]:
     """Look at every queue. named: the setting `metrics_queues`."""
-    census, patterns = QueueCensus(), [one.strip() for one in named.split(",")]
+    census = QueueCensus()
+    patterns = ["*".join(map(glob.escape, one.strip().split("*"))) for one in named.split(",")]  # Only * is special.
     for name in queue_names(machine, b"", b""):
         inspection = Inspection(machine, timekeeper, name)
         report = yield from inspection.report()

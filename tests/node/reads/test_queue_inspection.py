@@ -219,3 +219,11 @@ async def test_the_metrics_name_only_allowed_queues_and_count_nothing_in_a_pause
     assert (await queue.census()).backlogs == {"": (10, 40)}
     await queue.amend(ops.PAUSE)
     assert (await queue.census("mail/*, q")).backlogs == {"": (7, 20), "mail/a": (2, 30), "q": (0, 0)}
+
+
+@on_virtual_time
+async def test_brackets_and_question_marks_in_an_allowed_name_allow_no_other_queue(monkeypatch):
+    queue = Watched(monkeypatch)
+    for name in b"mail[eu]", b"maile", b"why?", b"whys":
+        await queue.put(1, QueueLayout(name + DIRECTORY))
+    assert set((await queue.census("mail[eu], why?")).backlogs) == {"", "mail[eu]", "why?"}
