@@ -83,3 +83,24 @@ async def test_every_end_of_a_run_takes_effect_in_a_store_that_has_no_room_for_i
         assert (begun.count(b"parks"), begun.count(b"returns")) == (1, 5)
         async with queue.claim(60) as item:
             assert item.value == b"is stopped"
+
+
+async def test_an_operator_pauses_requeues_and_empties_a_queue_in_a_full_store():
+    async with testing.node(settings={"quota_bytes": 2_000_000}) as node, node.client(timeout_s=60) as kv:
+        queue = Queue(kv, "name", ttl_s=60, max_attempts=1)
+        for key in "abc":
+            await queue.put(bytes(10_000), key=key)
+            with suppress(Park):
+                async with queue.claim(60):
+                    raise Park("why")
+        await queue.put("v", key="cron", cron="0 0 1 1 *")
+        with suppress(QuotaExceeded):
+            while True:
+                await queue.put(bytes(50_000))
+        backlog, first, second, _ = await queue.size(), *[item.number async for item in queue.parked()]
+        assert [await queue.pause(), await queue.requeue(first), await queue.discard(second)] == [True] * 3
+        assert (await queue.requeue_parked(), await queue.resume()) == (1, True)
+        with pytest.raises(QuotaExceeded):
+            await queue.put(bytes(50_000))
+        assert await queue.clear() == backlog + 2 + 1
+        await queue.put(bytes(50_000))
