@@ -9,7 +9,6 @@ from __future__ import annotations
 from paxoskv.client import ops
 from paxoskv.client.calls.base import Consistency
 from paxoskv.client.client import Client, connect
-from paxoskv.client.codecs import JSON, Codec
 from paxoskv.client.lease import Lease
 from paxoskv.client.results import (
     AppendResult,
@@ -42,7 +41,8 @@ from paxoskv.client.transaction import Transaction
 from paxoskv.client.transport.probe import node_status
 from paxoskv.client.transport.tls import tls_context
 from paxoskv.client.transport.watch_events import Batch, Event
-from paxoskv.client.typed import TypedEntry, TypedEvent, TypedStore, TypedTransaction, TypedWatch
+from paxoskv.client.typed.codecs import JSON, Codec
+from paxoskv.client.typed.views import TypedEntry, TypedEvent, TypedStore, TypedTransaction, TypedWatch
 from paxoskv.client.watch import Watch
 lazy from paxoskv.recipes import (
     Barrier,

@@ -7,8 +7,8 @@ code. The exit codes are defined in `failures` and `paxoskv.node.runtime.exits`,
 Where to start reading: `app` (the list of commands), then `data`. Each line imports only lines below it:
 
 - `shell` with its `shell_prompt` and `shell_words`, and `app`.
-- `admin` (nodes and members), `backups`, `data` (keys, leases, queues), `verification` (benchmarks and tests), `docs`.
-- `locks` (also elections and jobs), `diagnose` (status and problems), `migration` (export and import).
+- `admin` (nodes and members), `backups`, `data` (keys and leases), `verification` (benchmarks and tests), `docs`.
+- `locks` (also elections, jobs and queues), `diagnose` (status and problems), `migration` (export and import).
 - `local`: the files and processes of a cluster on this machine.
 - `security`: users, roles and certificates.
 - `common`: options, output and errors.

@@ -13,11 +13,11 @@ from paxoskv.kv.replies import DENIED
 from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol
 from paxoskv.node.api import WriteResult
-from paxoskv.node.keys.watches import Watches
 from paxoskv.node.reads import view
 from paxoskv.node.reads.executor import Reading
 from paxoskv.node.replication.engine import LOADING
 from paxoskv.node.request_types import Caller, Refusal, ShortCall
+from paxoskv.node.watches.scheduling import Watches
 from tests.etcd.conftest import error_of
 from tests.etcd.direct import get, ready
 from tests.kv.driver import restored

@@ -7,7 +7,7 @@ import pytest
 
 from paxoskv.etcd import messages as m, watch
 from paxoskv.etcd.methods import COMPACT, DELETE_RANGE
-from paxoskv.node.keys import watches
+from paxoskv.node.watches import scheduling
 
 PROGRESS = m.WatchRequest(progress_request=m.Empty())
 
@@ -97,7 +97,7 @@ async def test_progress_on_request_reaches_the_revision_of_a_read_but_no_watch_t
 
 async def test_an_idle_watch_hears_the_revision_if_it_asked_for_that(etcd, monkeypatch):
     monkeypatch.setattr(watch, "PROGRESS_S", 0)
-    monkeypatch.setattr(watches, "PROGRESS_S", 0)
+    monkeypatch.setattr(scheduling, "PROGRESS_S", 0)
     with etcd.watch(b"k") as stream:
         await stream.receive()
         await create(stream, b"k", progress_notify=True)
@@ -173,8 +173,8 @@ async def test_a_large_revision_comes_in_one_message_or_in_marked_fragments(etcd
 
 async def test_progress_never_falls_back_while_another_watch_catches_up(etcd, monkeypatch):
     monkeypatch.setattr(watch, "PROGRESS_S", 0)
-    monkeypatch.setattr(watches, "SYNC_PROGRESS_S", 0)
-    monkeypatch.setattr("paxoskv.node.keys.watch_groups.PAGE_REVISIONS_MAX", 1)
+    monkeypatch.setattr(scheduling, "SYNC_PROGRESS_S", 0)
+    monkeypatch.setattr("paxoskv.node.watches.groups.PAGE_REVISIONS_MAX", 1)
     with etcd.watch(b"k", progress_notify=True) as stream:
         await stream.receive()
         await asyncio.gather(*(etcd.put(b"other") for _ in range(1000)))

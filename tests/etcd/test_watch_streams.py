@@ -170,7 +170,7 @@ async def test_a_large_event_waits_for_memory_and_then_counts_once_until_its_las
 
 @on_virtual_time
 async def test_watches_of_one_large_revision_share_it_only_with_the_same_options(monkeypatch):
-    monkeypatch.setattr("paxoskv.node.keys.watch_groups.PAGE_EVENTS_MAX", 2)
+    monkeypatch.setattr("paxoskv.node.watches.groups.PAGE_EVENTS_MAX", 2)
     node, keys = await ready(), [b"a", b"b", b"c", b"d", b"e"]
     await node.put(*keys)
     call = await node.watch(b"a", b"z")
@@ -190,7 +190,7 @@ async def test_large_responses_take_turns_and_count_at_their_real_size_until_the
 
     monkeypatch.setattr(Call, "send_parts", send_parts)
     monkeypatch.setattr(watch_send_queue, "FRAGMENT_BYTES_MAX", 2 * len(LARGE) + 999)
-    monkeypatch.setattr("paxoskv.node.keys.watch_groups.MEASURED_EVENTS_MAX", 0)  # half of the budget is reserved
+    monkeypatch.setattr("paxoskv.node.watches.groups.MEASURED_EVENTS_MAX", 0)  # half of the budget is reserved
     node = await ready()
     await node.put(b"a", b"b", b"c", b"d", b"e", value=LARGE)
     node.etcd._backend.encodings.turns = asyncio.Semaphore(1)

@@ -10,7 +10,7 @@ import pytest
 
 from paxoskv import JSON, BadRequest, GuardFailed, InvalidValue, TypedEntry, ops, sync
 from paxoskv.aio import Cache, Lock
-from paxoskv.client.codecs import to_codec
+from paxoskv.client.typed.codecs import to_codec
 from tests.virtual_time import in_thread
 
 

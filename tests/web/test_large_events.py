@@ -25,7 +25,7 @@ from paxoskv.grpc.protojson import from_json, to_json, transcode
 from paxoskv.internal import memory_budget
 from paxoskv.kv.history.recent_changes import Event
 from paxoskv.node.api import Events
-from paxoskv.node.keys import watch_groups
+from paxoskv.node.watches import groups
 from paxoskv.web.entry_encoding import to_id
 from tests.etcd.conftest import dial
 from tests.security import with_tls_in_long_runs
@@ -183,7 +183,7 @@ async def test_an_idle_watcher_does_not_keep_its_last_events_in_memory(node, por
 @pytest.mark.parametrize("measured_max", [50_000, 3], ids=["of known size", "of unknown size"])
 @with_tls_in_long_runs
 async def test_watchers_of_different_ranges_take_turns_at_a_delete_beyond_the_budget(node, monkeypatch, measured_max):
-    monkeypatch.setattr(watch_groups, "MEASURED_EVENTS_MAX", measured_max)
+    monkeypatch.setattr(groups, "MEASURED_EVENTS_MAX", measured_max)
     await fill(node)
     starts = list(VALUES)[:8]
     ports = [node.own, node.grpc, node.json, node.websocket] * 2
@@ -243,7 +243,7 @@ async def test_a_watch_that_falls_behind_within_a_revision_gets_all_of_it_once(n
 @with_tls_in_long_runs
 async def test_a_watcher_that_does_not_read_gives_up_its_memory_when_another_waits(node, monkeypatch, caplog, port):
     monkeypatch.setattr(watch_send_queue, "CHECK_S", 0.02)
-    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 64 << 20)  # one response, larger than the kernel's buffers
+    monkeypatch.setattr(groups, "PAGE_BYTES_MAX", 64 << 20)  # one response, larger than the kernel's buffers
     for _ in range(5):
         await node.kv.put(b"d/k", bytes(1_400_000))
     await getattr(node, f"stalled_{port}")()
@@ -259,7 +259,7 @@ async def test_a_watcher_that_does_not_read_gives_up_its_memory_when_another_wai
 @with_tls_in_long_runs
 async def test_a_watcher_that_leaves_within_a_response_frees_it_without_the_garbage_collector(node, monkeypatch, port):
     """The budget gives its room to the next response at once."""
-    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 64 << 20)
+    monkeypatch.setattr(groups, "PAGE_BYTES_MAX", 64 << 20)
     for _ in range(8):
         await node.kv.put(b"d/k", bytes(1_400_000))
     gc.disable()

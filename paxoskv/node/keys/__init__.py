@@ -1,4 +1,4 @@
-"""Writes, reads and watches.
+"""Writes and reads.
 
 Where to start reading: `write_routing` and `proposals`.
 
@@ -9,7 +9,5 @@ Where to start reading: `write_routing` and `proposals`.
   restored cluster.
 - Reads: `reads`, `read_barriers` (what a read waits for), `revision_times`.
 - `failover_retries` repeats writes and reads for callers that never do so themselves.
-- Watches: `watches` (scheduling), `watch_groups` (positions in the history), `watch_catch_up`,
-  `watch_index` (lookup by key).
 - Queues: `queue_waiters` wakes a consumer for each item, and `queue_moves` knows which queues stand still.
 """

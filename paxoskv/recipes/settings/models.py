@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
-from paxoskv.client.class_fields import pydantic_fields
+from paxoskv.client.typed.class_fields import pydantic_fields
 from paxoskv.recipes.settings.copy_defaults import fresh
 from paxoskv.recipes.settings.shapes import (
     Default,

@@ -22,7 +22,7 @@ from typing import Any, Literal, get_args
 
 import msgspec
 
-from paxoskv.client.codecs import name_of
+from paxoskv.client.typed.codecs import name_of
 from paxoskv.internal.input_hints import unique_fields
 from paxoskv.recipes.settings import models, plain
 from paxoskv.recipes.settings.scalar_parsing import ADDRESSES, FROM_TEXT

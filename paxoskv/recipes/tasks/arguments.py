@@ -10,8 +10,8 @@ from typing import Any, get_type_hints
 
 from msgspec import Raw
 
-from paxoskv.client.codecs import CheckedCodec, codec_of_type
-from paxoskv.client.type_hints import naming_undefined, unwrapped
+from paxoskv.client.typed.codecs import CheckedCodec, codec_of_type
+from paxoskv.client.typed.type_hints import naming_undefined, unwrapped
 from paxoskv.errors import BadRequest, InvalidValue
 from paxoskv.internal.untrusted_input import shown
 from paxoskv.recipes.tasks.values import decoded, encoded

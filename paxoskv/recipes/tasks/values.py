@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from paxoskv.client.codecs import JSON, CheckedCodec
-from paxoskv.client.read_back import check_unchanged
-from paxoskv.client.unknown_fields import unknown_names
-from paxoskv.client.value_parts import Part, contents_of, parsed, part_of, unparsed
+from paxoskv.client.typed.codecs import JSON, CheckedCodec
+from paxoskv.client.typed.read_back import check_unchanged
+from paxoskv.client.typed.unknown_fields import unknown_names
+from paxoskv.client.typed.value_parts import Part, contents_of, parsed, part_of, unparsed
 from paxoskv.errors import BadRequest, InvalidValue
 from paxoskv.internal.untrusted_input import shown
 

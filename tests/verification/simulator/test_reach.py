@@ -9,9 +9,9 @@ from paxoskv.kv.apply import permission_checks
 from paxoskv.kv.command_schema import KeepAlive
 from paxoskv.node.keys.pipelined_lease_time import EarlyRenewals
 from paxoskv.node.keys.read_barriers import RevisionWaits
-from paxoskv.node.keys.watches import Watches
 from paxoskv.node.keys.write_routing import Router
 from paxoskv.node.request_types import Refusal
+from paxoskv.node.watches.scheduling import Watches
 from paxoskv.paxos.reads import LeaderReads
 from paxoskv.verification.simulator import draw, run_plan
 

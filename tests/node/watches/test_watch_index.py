@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from paxoskv.net.protocol import prefix_end
-from paxoskv.node.keys.watch_groups import Group
-from paxoskv.node.keys.watch_index import PREFIX_LENGTHS_MAX, Intervals, WatchIndex
+from paxoskv.node.watches.groups import Group
+from paxoskv.node.watches.index import PREFIX_LENGTHS_MAX, Intervals, WatchIndex
 
 pytestmark = pytest.mark.core
 

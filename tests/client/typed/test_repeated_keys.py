@@ -13,7 +13,7 @@ import pydantic
 import pytest
 
 from paxoskv import JSON, BadRequest, InvalidValue, aio
-from paxoskv.client.codecs import to_codec
+from paxoskv.client.typed.codecs import to_codec
 
 pytestmark = pytest.mark.core
 

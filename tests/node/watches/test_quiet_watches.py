@@ -7,8 +7,8 @@ from paxoskv.kv.history import watch_skippable_revisions
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.snapshots import snapshot
 from paxoskv.net import protocol
-from paxoskv.node.keys import watch_catch_up, watch_groups
-from paxoskv.node.keys.watches import RECENT_S, STALLED_S
+from paxoskv.node.watches import catch_up, groups
+from paxoskv.node.watches.scheduling import RECENT_S, STALLED_S
 from tests.kv.driver import restored
 from tests.node.watching import Watcher, WatchHarness, one_key
 
@@ -131,8 +131,8 @@ def test_a_compaction_is_followed_by_a_progress_message():
 
 
 def test_a_watch_from_long_ago_does_not_hold_up_one_that_reconnects(monkeypatch):
-    monkeypatch.setattr(watch_catch_up, "FAR_REVISIONS", 10)
-    monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
+    monkeypatch.setattr(catch_up, "FAR_REVISIONS", 10)
+    monkeypatch.setattr(groups, "PAGE_REVISIONS_MAX", 1)
     node, client = WatchHarness(), Watcher()
     flood(node)
     far = node.watch(client, from_revision=1)

@@ -18,9 +18,9 @@ from typing import Any
 
 import msgspec
 
-from paxoskv.client.class_fields import MISSING, excluded_fields, field_names, field_value, is_unread
-from paxoskv.client.repeated_keys import check_json
-from paxoskv.client.type_hints import field_types, is_partly_untyped
+from paxoskv.client.typed.class_fields import MISSING, excluded_fields, field_names, field_value, is_unread
+from paxoskv.client.typed.repeated_keys import check_json
+from paxoskv.client.typed.type_hints import field_types, is_partly_untyped
 from paxoskv.client_process.safe_logging import Log
 from paxoskv.client_process.warn_once import warn_once
 from paxoskv.errors import BadRequest

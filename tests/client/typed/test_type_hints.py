@@ -12,7 +12,7 @@ import pydantic
 import pytest
 
 from paxoskv import JSON, BadRequest, InvalidValue, aio, sync
-from paxoskv.client.codecs import to_codec
+from paxoskv.client.typed.codecs import to_codec
 from paxoskv.recipes.settings.fields import Fields, Invalid
 
 if TYPE_CHECKING:

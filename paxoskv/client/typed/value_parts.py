@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from paxoskv.client.class_fields import field_names, field_value, written_names
+from paxoskv.client.typed.class_fields import field_names, field_value, written_names
 
 Path = tuple[str, ...]
 """The names that lead to a value. Positions in arrays are left out."""

@@ -24,7 +24,7 @@ import pytest
 from pydantic import BaseModel, Field
 
 from paxoskv import BadRequest
-from paxoskv.client.codecs import to_codec
+from paxoskv.client.typed.codecs import to_codec
 from paxoskv.client_process.warn_once import occurrences
 from tests.client.threaded import Threaded
 

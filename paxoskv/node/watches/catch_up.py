@@ -12,7 +12,7 @@ from paxoskv.kv.history.watch_skippable_revisions import GapSearch
 from paxoskv.kv.key_records import VERSION
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
-from paxoskv.node.keys.watch_groups import Position, Subscription, Watch, WatchCohort
+from paxoskv.node.watches.groups import Position, Subscription, Watch, WatchCohort
 
 FAR_REVISIONS = 50_000
 """Watches that are further behind have a pass of their own, so that they do not hold up those that just reconnected."""

@@ -19,7 +19,7 @@ from paxoskv.cli.common.progress import ProgressLine
 from paxoskv.cli.common.questions import confirm
 from paxoskv.cli.common.typo_suggestions import HelpfulGroup
 from paxoskv.cli.common.wildcard_hint import hint_at_wildcard
-from paxoskv.cli.data.queue_listings import collected, print_items, print_keys, print_queues
+from paxoskv.cli.locks.queue_listings import collected, print_items, print_keys, print_queues
 from paxoskv.client.admin import queue_listing, queue_tending
 from paxoskv.client.admin.queue_listing import State
 from paxoskv.client.admin.queues import queue_reports

@@ -15,8 +15,8 @@ import pytest
 from pydantic import AfterValidator, BaseModel, Field
 
 from paxoskv import Refused
-from paxoskv.client.codecs import to_codec
-from paxoskv.client.unknown_fields import UnknownFields
+from paxoskv.client.typed.codecs import to_codec
+from paxoskv.client.typed.unknown_fields import UnknownFields
 from tests.client.threaded import Threaded
 
 pytestmark = pytest.mark.core

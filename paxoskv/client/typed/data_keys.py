@@ -5,9 +5,9 @@ from functools import partial
 
 from paxoskv.client.arguments import Text, to_bytes
 from paxoskv.client.calls.watches import WatchCalls
-from paxoskv.client.codecs import Codec
 from paxoskv.client.results import Entry
 from paxoskv.client.transport.watch_events import Event
+from paxoskv.client.typed.codecs import Codec
 from paxoskv.kv.recipe_keys.wait_queues import etcd_lock_name
 
 _KINDS = (

@@ -22,8 +22,8 @@ from paxoskv.kv.history.recent_changes import Event, History, KeptEvent, unpack_
 from paxoskv.kv.key_records import LEASE, VALUE, has_expired
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
-from paxoskv.node.keys.watch_index import WatchIndex
 from paxoskv.node.request_types import Caller, Receiver, Refusal
+from paxoskv.node.watches.index import WatchIndex
 
 PAGE_REVISIONS_MAX = 1_000
 PAGE_EVENTS_MAX = 2_000

@@ -15,8 +15,8 @@ from paxoskv.kv.snapshots import snapshot
 from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
-from paxoskv.node.keys import watch_groups, watches
-from paxoskv.node.keys.watches import PROGRESS_S, SYNC_PROGRESS_S
+from paxoskv.node.watches import groups, scheduling
+from paxoskv.node.watches.scheduling import PROGRESS_S, SYNC_PROGRESS_S
 from paxoskv.paxos.lease import LeaseTerms
 from tests.node.lab import TIMING, do
 from tests.node.watching import LIMITS, Watcher, WatchHarness, one_key
@@ -129,7 +129,7 @@ def test_a_watch_from_a_future_revision_starts_exactly_there() -> None:
 
 
 def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
+    monkeypatch.setattr(groups, "PAGE_BYTES_MAX", 200)
     harness, watcher = WatchHarness(), Watcher()
     everything, few = harness.watch(watcher), harness.watch(watcher, b"k00", b"k02")
     harness.operate(operations.txn([], [operations.put(b"k%02d" % number, b"v") for number in range(20)]))
@@ -142,7 +142,7 @@ def test_a_revision_is_told_whole_even_if_it_is_larger_than_a_frame(monkeypatch:
 
 def test_a_watch_that_falls_behind_within_a_revision_is_told_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
     """Its part was the end of one page; the rest, in which there is nothing for it, did not reach it."""
-    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 170)
+    monkeypatch.setattr(groups, "PAGE_BYTES_MAX", 170)
     harness, watcher = WatchHarness(), Watcher()
     watch = harness.watch(watcher, *one_key(b"k"))
     watcher.is_writable = False
@@ -163,7 +163,7 @@ def test_a_large_revision_is_read_once_and_only_for_those_who_watch_it(
     interval: tuple[bytes, bytes], read_max: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P42: it is told in many stretches; each costs what it tells, not what the revision has."""
-    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", 200)
+    monkeypatch.setattr(groups, "PAGE_BYTES_MAX", 200)
     harness, watcher = WatchHarness(), Watcher()
     for number in range(60):
         harness.put(b"k%02d" % number)
@@ -367,7 +367,7 @@ def test_progress_marks_are_in_the_history_of_a_snapshot(
     monkeypatch: pytest.MonkeyPatch, value_bytes: int, most: int
 ) -> None:
     """Who watches a quiet key can resume also when all nodes have started again."""
-    for module in (snapshot, watches):
+    for module in (snapshot, scheduling):
         monkeypatch.setattr(module, "EVENT_BYTES_MAX", 100_000)
         monkeypatch.setattr(module, "EVENTS_MAX", 400)
     harness, watcher = WatchHarness(), Watcher()
@@ -385,7 +385,7 @@ def test_progress_marks_are_in_the_history_of_a_snapshot(
 
 
 def test_a_sync_is_answered_after_everything_before_it_was_told(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
+    monkeypatch.setattr(groups, "PAGE_REVISIONS_MAX", 1)
     harness, watcher = WatchHarness(), Watcher()
     watch = harness.watch(watcher)
     watcher.is_writable = False
@@ -410,7 +410,7 @@ def test_a_sync_is_answered_after_everything_before_it_was_told(monkeypatch: pyt
 
 def test_a_client_that_waits_for_a_sync_gets_progress_marks(monkeypatch: pytest.MonkeyPatch) -> None:
     """P29: a node that is busy with what others have changed must not be taken for a dead one, and left."""
-    monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", 1)
+    monkeypatch.setattr(groups, "PAGE_REVISIONS_MAX", 1)
     harness, watcher = WatchHarness(), Watcher()
     for _ in range(6):
         harness.put(b"loud")
@@ -531,8 +531,8 @@ def test_every_watch_gets_exactly_its_events_under_random_operations(
 ) -> None:
     """Random writes, watches, cancels and connections that do not read, with pages and a history that are tiny."""
     rng = Random(seed)
-    monkeypatch.setattr(watch_groups, "PAGE_BYTES_MAX", rng.choice([60, 300, 5_000]))
-    monkeypatch.setattr(watch_groups, "PAGE_REVISIONS_MAX", rng.choice([1, 3, 100]))
+    monkeypatch.setattr(groups, "PAGE_BYTES_MAX", rng.choice([60, 300, 5_000]))
+    monkeypatch.setattr(groups, "PAGE_REVISIONS_MAX", rng.choice([1, 3, 100]))
     history = rng.choice([16, 64, 100_000])
     harness = WatchHarness(KvLimits(key_bytes_max=LIMITS.key_bytes_max, history_events_max=history))
     audiences = [Watcher() for _ in range(4)]

@@ -9,9 +9,9 @@ import pydantic
 import pytest
 
 from paxoskv import JSON, BadRequest, InvalidValue
-from paxoskv.client.codecs import to_codec
-from paxoskv.client.data_keys import is_of_recipe
-from paxoskv.client.typed import TypedStore
+from paxoskv.client.typed.codecs import to_codec
+from paxoskv.client.typed.data_keys import is_of_recipe
+from paxoskv.client.typed.views import TypedStore
 
 pytestmark = pytest.mark.core
 

@@ -13,9 +13,9 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeGuard
 
-from paxoskv.client.class_fields import accepted_names, array_length, computed_members, computed_names
-from paxoskv.client.codecs import CheckedCodec, Codec, decode_value
-from paxoskv.client.value_parts import (
+from paxoskv.client.typed.class_fields import accepted_names, array_length, computed_members, computed_names
+from paxoskv.client.typed.codecs import CheckedCodec, Codec, decode_value
+from paxoskv.client.typed.value_parts import (
     Contents,
     Part,
     contents_of,

@@ -21,10 +21,10 @@ from paxoskv.kv.state_machine import Machine
 from paxoskv.net import protocol
 from paxoskv.net.protocol import ProtocolError
 from paxoskv.node.config import NodeConfig
-from paxoskv.node.keys.watch_catch_up import UnsyncedWatches
-from paxoskv.node.keys.watch_groups import Position, Subscriber, Subscription, Watch, WatchCohort
 from paxoskv.node.replication.staleness import Freshness
 from paxoskv.node.request_types import Caller, Refusal
+from paxoskv.node.watches.catch_up import UnsyncedWatches
+from paxoskv.node.watches.groups import Position, Subscriber, Subscription, Watch, WatchCohort
 
 PROGRESS_S = 2.0
 PROGRESS_REVISIONS_MIN = 64

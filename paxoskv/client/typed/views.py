@@ -20,17 +20,17 @@ from paxoskv.client.calls.base import Consistency
 from paxoskv.client.calls.keys import delete_matching
 from paxoskv.client.calls.ranges import RangeCalls
 from paxoskv.client.calls.watches import KeyObserver, WatchCalls
-from paxoskv.client.class_fields import field_names
-from paxoskv.client.codecs import JSON as JSON, Codec as Codec, decode_value
 from paxoskv.client.conflicts import Conflicts
-from paxoskv.client.data_keys import LockChanges, is_etcd_lock, is_of_recipe
 from paxoskv.client.lease_arguments import LeaseLike, to_ttl_ms
 from paxoskv.client.results import CasResult, DeleteResult, Entry, PutResult
 from paxoskv.client.tracing.decorators import Subject, traced
 from paxoskv.client.transaction import Transaction, transacted
 from paxoskv.client.transport.watch_events import Event
+from paxoskv.client.typed.class_fields import field_names
+from paxoskv.client.typed.codecs import JSON as JSON, Codec as Codec, decode_value
+from paxoskv.client.typed.data_keys import LockChanges, is_etcd_lock, is_of_recipe
+from paxoskv.client.typed.unknown_fields import UnknownFields
 from paxoskv.client.unchecked_reads import reads_for_itself
-from paxoskv.client.unknown_fields import UnknownFields
 from paxoskv.client.watch import Watch
 from paxoskv.client_process.warn_once import place_of
 from paxoskv.errors import BadRequest

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAliasType, TypeForm, get_ar
 
 import msgspec
 
-from paxoskv.client.read_back import check_read_back
-from paxoskv.client.repeated_keys import check_plain
-from paxoskv.client.type_hints import constrained, naming_undefined, origin_of, unwrapped, with_defaults
+from paxoskv.client.typed.read_back import check_read_back
+from paxoskv.client.typed.repeated_keys import check_plain
+from paxoskv.client.typed.type_hints import constrained, naming_undefined, origin_of, unwrapped, with_defaults
 from paxoskv.errors import BadRequest, InvalidValue
 from paxoskv.internal.untrusted_input import prose, shown
 
