@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import Self
 
 from paxoskv.client.arguments import to_patience_s
-from paxoskv.client.renewal.keepalive import REPLACED, KeptLease, LeaseOwner, LeaseStage
+from paxoskv.client.renewal.kept_lease import REPLACED, KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.renewal.leases_in_use import GIVE_UP_S as GIVE_UP_S, Use
 from paxoskv.client.results import LeaseNumber
 from paxoskv.client.state import ClientState

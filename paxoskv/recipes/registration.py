@@ -10,7 +10,7 @@ from typing import Self
 
 from paxoskv.client import internals_for_recipes
 from paxoskv.client.arguments import Text, to_bytes, to_key
-from paxoskv.client.renewal.keepalive import LeaseOwner
+from paxoskv.client.renewal.kept_lease import LeaseOwner
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client.tracing.decorators import Subject, traced

@@ -8,7 +8,8 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from paxoskv.client import internals_for_recipes
-from paxoskv.client.renewal.keepalive import LOSS_LOGGER, LeaseOwner
+from paxoskv.client.renewal.keepalive import LOSS_LOGGER
+from paxoskv.client.renewal.kept_lease import LeaseOwner
 from paxoskv.client.store import Store
 from paxoskv.client_process.safe_logging import Log
 from paxoskv.errors import (

@@ -343,7 +343,7 @@ async def test_closing_the_client_while_a_party_takes_its_lease_up_logs_nothing(
 
 
 async def test_a_party_expires_once_its_thread_has_ended_and_nothing_refers_to_it(cluster, monkeypatch):
-    monkeypatch.setattr("paxoskv.client.renewal.keepalive.has_exited", lambda _: True)
+    monkeypatch.setattr("paxoskv.client.renewal.kept_lease.has_exited", lambda _: True)
     kv = await asyncio.to_thread(sync.connect, (await cluster.add_node()).endpoint)
     barrier = sync.Barrier(kv, "name", 1, ttl_s=TTL_S, all_must_finish=True)
     await asyncio.to_thread(barrier.__enter__)

@@ -85,9 +85,9 @@ def test_greenlets_share_a_client_whose_loop_they_neither_see_nor_stop(node, kv,
 ENDED_GREENLET = """
 import sys, threading, time
 from paxoskv import sync
-from paxoskv.client.renewal import keepalive as keeper
+from paxoskv.client.renewal import kept_lease
 
-keeper.RENEWALS_PER_TTL = 600
+kept_lease.RENEWALS_PER_TTL = 600
 kv = sync.connect(sys.argv[1], timeout_s=60)
 
 def acquired_after_a_refusal(name, run):

@@ -24,7 +24,7 @@ TTL_S = 60.0
 @pytest.fixture(autouse=True)
 def _frequent_renewals(monkeypatch: pytest.MonkeyPatch) -> None:
     """Threads end in real time. Renew every 0.2 s, because a short lease would expire on a busy machine."""
-    monkeypatch.setattr("paxoskv.client.renewal.keepalive.RENEWALS_PER_TTL", 5 * TTL_S)
+    monkeypatch.setattr("paxoskv.client.renewal.kept_lease.RENEWALS_PER_TTL", 5 * TTL_S)
 
 
 def in_a_thread(work: Callable[[], object]) -> None:
@@ -175,7 +175,7 @@ def test_a_lock_that_others_refer_to_outlives_its_thread(
         assert lock.is_held
 
 
-@pytest.mark.parametrize("broken", ["logging.Logger.handle", "paxoskv.client.renewal.keepalive.has_exited"])
+@pytest.mark.parametrize("broken", ["logging.Logger.handle", "paxoskv.client.renewal.kept_lease.has_exited"])
 def test_an_error_in_a_check_or_its_warning_does_not_end_the_renewals(kv, node, monkeypatch, capsys, broken) -> None:
     monkeypatch.setattr(broken, lambda *_: 1 / 0)
     lock = sync.Lock(kv, "name", ttl_s=TTL_S)

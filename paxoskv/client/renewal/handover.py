@@ -10,7 +10,8 @@ from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
-from paxoskv.client.renewal.keepalive import KeptLease, LeaseKeepalive
+from paxoskv.client.renewal.keepalive import LeaseKeepalive
+from paxoskv.client.renewal.kept_lease import KeptLease
 from paxoskv.client.renewal.leases_in_use import Use
 from paxoskv.client_process.caller_identity import acting_thread, counts_here
 from paxoskv.client_process.safe_logging import Log

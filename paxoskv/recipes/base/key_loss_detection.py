@@ -7,7 +7,7 @@ from collections.abc import Collection
 from contextlib import suppress
 
 from paxoskv.client.lease import Lease
-from paxoskv.client.renewal.keepalive import RENEWALS_PER_TTL
+from paxoskv.client.renewal.kept_lease import RENEWALS_PER_TTL
 from paxoskv.client.store import Store
 from paxoskv.errors import Compacted, LeaseNotFound, LoginFailed, PaxoskvError, PermissionDenied
 

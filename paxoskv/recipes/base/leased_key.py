@@ -21,7 +21,7 @@ from paxoskv.client.calls.keys import txn_parser
 from paxoskv.client.lease import GIVE_UP_S, Lease
 from paxoskv.client.lease_arguments import to_ttl_ms
 from paxoskv.client.renewal.hold_limit import HoldLimit
-from paxoskv.client.renewal.keepalive import REPLACED, KeptLease, LeaseOwner, LeaseStage
+from paxoskv.client.renewal.kept_lease import REPLACED, KeptLease, LeaseOwner, LeaseStage
 from paxoskv.client.results import TxnResult
 from paxoskv.client.steps import scoped
 from paxoskv.client.store import Store

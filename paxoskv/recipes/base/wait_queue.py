@@ -13,7 +13,7 @@ from typing import NamedTuple
 from paxoskv.client import internals_for_recipes, ops
 from paxoskv.client.arguments import Interval, Text, interval, to_bytes, to_key
 from paxoskv.client.calls.watches import read_all
-from paxoskv.client.renewal.keepalive import LeaseOwner
+from paxoskv.client.renewal.kept_lease import LeaseOwner
 from paxoskv.client.results import Entry
 from paxoskv.client.store import Store
 from paxoskv.client_process.caller_identity import BLOCKED, LAST_REQUEST, Holder

@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 
 from paxoskv.client import internals_for_recipes
-from paxoskv.client.renewal.keepalive import RENEWALS_PER_TTL
+from paxoskv.client.renewal.kept_lease import RENEWALS_PER_TTL
 from paxoskv.client.store import Store
 from paxoskv.errors import LeaseLost, LeaseNotFound, PaxoskvError
 from paxoskv.recipes.base.retry import RETRY_S

@@ -12,7 +12,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from paxoskv.client import internals_for_recipes, ops
-from paxoskv.client.renewal.keepalive import LeaseOwner
+from paxoskv.client.renewal.kept_lease import LeaseOwner
 from paxoskv.errors import BadRequest, ClientClosed, LeaseLost, PaxoskvError, Unavailable
 from paxoskv.kv.command_schema import End
 from paxoskv.kv.queues.records import to_ms

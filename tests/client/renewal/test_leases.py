@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from paxoskv import aio
-from paxoskv.client.renewal.keepalive import KeptLease
+from paxoskv.client.renewal.kept_lease import KeptLease
 from paxoskv.errors import (
     BadRequest,
     LeaseLost,
