@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from random import Random
 
 from paxoskv.backup.destinations import NamedFile
-from paxoskv.backup.reader import Backup, open_backup
+from paxoskv.backup.reader import Backup, connect_to, read_backup
 from paxoskv.backup.writer import BackupWriter
 from paxoskv.kv.snapshots.snapshot import SnapshotKind
 from paxoskv.kv.state_machine import Machine
@@ -51,4 +51,12 @@ def write(path: Path, state: bytes, random: Random | None = None, *, overwrite: 
         draft.finish(CLUSTER, 2)
     finally:
         draft.discard()
-    return open_backup(path)
+    return verified_backup(path)
+
+
+def verified_backup(path: Path) -> Backup:
+    """Verify every byte and every number of a file, and return the backup. Raises: as `read_backup`."""
+    with path.open("rb") as file:
+        backup = read_backup(path, file, partial(connect_to, path))
+    backup.check_keys()
+    return backup

@@ -11,7 +11,7 @@ import msgpack
 import pytest
 
 import paxoskv
-from paxoskv.backup.reader import Backup, open_backup
+from paxoskv.backup.reader import Backup
 from paxoskv.backup.restore import NotEmpty, found_node, whole_or_nothing
 from paxoskv.backup.users_and_roles import packed, unpacked
 from paxoskv.kv import commands, operations, permissions, replies
@@ -38,7 +38,7 @@ from paxoskv.storage.async_files import Folder
 from paxoskv.storage.checkpoints import NEWEST, Checkpoints
 from paxoskv.storage.errors import JournalCorrupt
 from paxoskv.storage.journal import Journal
-from tests.backup.making import FIRST_REVISION, machine_of, sent, write
+from tests.backup.making import FIRST_REVISION, machine_of, sent, verified_backup, write
 from tests.kv.driver import Driver
 from tests.nodes import Running, running
 from tests.support import LOOPBACK, PortLease, eventually
@@ -222,7 +222,7 @@ async def test_a_cluster_lives_on_and_its_old_clients_are_refused(tmp_path: Path
         late = await kv.put("late", "never seen again")
         with pytest.raises(FileExistsError):
             await kv.backup(path)
-    await found_node(open_backup(path), new.directory, new.cluster_id, 1, new.kv_limits, FIRST_REVISION)
+    await found_node(verified_backup(path), new.directory, new.cluster_id, 1, new.kv_limits, FIRST_REVISION)
     async with running(new):
         with pytest.raises(
             paxoskv.ProtocolMismatch, match=f"belongs to cluster {new.cluster_id}, not {old.cluster_id}"

@@ -12,7 +12,6 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from paxoskv.backup.destinations import SUFFIX, NamedFile
-from paxoskv.backup.reader import open_backup
 from paxoskv.backup.rotation import name_at, rotate
 from paxoskv.backup.writer import BackupWriter
 from paxoskv.internal import draft_names
@@ -21,7 +20,7 @@ from paxoskv.kv.recipe_keys import backup_job
 from paxoskv.kv.recipe_keys.job_reports import BAD_STATES, StoredJob
 from paxoskv.kv.recipe_keys.jobs import parse_record
 from paxoskv.kv.state_machine import Machine
-from tests.backup.making import sent, write
+from tests.backup.making import sent, verified_backup, write
 
 DAY_S = 86_400
 LOCK_SUFFIX = SUFFIX + draft_names.LOCK_SUFFIX
@@ -100,7 +99,7 @@ async def test_400_days_with_gaps_bursts_kills_and_a_full_volume(tmp_path: Path)
                 if is_well := await schedule.run(now_s, random.choice(["early", "late"]) * (spell == "killed")):
                     succeeded_s = now_s
             backups = [name for name in schedule.names if name.endswith(".db")]
-            open_backup(tmp_path / backups[-1])
+            verified_backup(tmp_path / backups[-1])
             assert is_well == (spell in ("well", "burst", "tight"))
             assert len(backups) >= min(2, len(days_before))
             assert len(schedule.names) <= len(backups) + 2, "what killed runs leave does not pile up"

@@ -18,9 +18,9 @@ from types import SimpleNamespace
 import pytest
 
 import paxoskv.testing
-from paxoskv.backup.reader import open_backup
 from paxoskv.cli.app import COMMANDS, UNIX_ONLY
 from paxoskv.cli.diagnose.sysdump import versions
+from tests.backup.making import verified_backup
 from tests.cli.conftest import PIPE, Process, ending, line
 
 AS_ON_WINDOWS = """
@@ -96,7 +96,7 @@ async def test_a_backup_goes_into_a_pipe_and_leaves_no_copy(
     code, out, _ = await outcome("backup", "-", endpoints=endpoints)
     assert (code, os.listdir(tmp_path)) == (0, [])
     (tmp_path / "backup").write_bytes(out)
-    assert open_backup(tmp_path / "backup").size_bytes == len(out)
+    assert verified_backup(tmp_path / "backup").size_bytes == len(out)
 
 
 async def test_top_prints_samples(endpoints: str) -> None:

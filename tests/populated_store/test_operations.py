@@ -19,7 +19,6 @@ from unittest.mock import patch
 import pytest
 
 import paxoskv
-from paxoskv.backup.reader import open_backup
 from paxoskv.backup.restore import found_node
 from paxoskv.cli.app import run
 from paxoskv.kv import command_schema, commands, permissions, validation
@@ -33,7 +32,7 @@ from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.verification.testbed.cluster import Cluster
 from paxoskv.verification.testbed.shim.library import Shim
 from scripts.upgrade import PREVIOUS_RELEASE
-from tests.backup.making import FIRST_REVISION
+from tests.backup.making import FIRST_REVISION, verified_backup
 from tests.nodes import config_in, failure_of, running
 from tests.populated_store import program
 from tests.populated_store.filling import FOLDERS, ROOT, Replies, add_users, fill, live_in, say, trim_journal
@@ -330,7 +329,7 @@ def test_a_command_without_a_temporary_directory_names_the_variable(config, tmp_
 
 async def test_the_new_configuration_overrides_a_limit_and_members_with_other_limits_differ(config, fresh, tmp_path):
     await say("", "recover", config.directory, tmp_path / "backup")
-    backup = open_backup(tmp_path / "backup")
+    backup = verified_backup(tmp_path / "backup")
 
     async def restore(**settings: int) -> Machine:
         node = replace(fresh, directory=Path(mkdtemp(dir=tmp_path)), **settings)

@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from paxoskv import connect
-from paxoskv.backup.reader import open_backup
 from paxoskv.backup.restore import found_node
 from paxoskv.kv.state.range_queries import Query
 from paxoskv.kv.state_machine import Machine
@@ -21,7 +20,7 @@ from paxoskv.storage.checkpoints import Checkpoints
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.records import XXH64_BYTES_MIN
 from scripts.upgrade import PATIENCE_S, PREVIOUS_RELEASE
-from tests.backup.making import FIRST_REVISION
+from tests.backup.making import FIRST_REVISION, verified_backup
 from tests.nodes import config_in, running
 from tests.released.history import SWITCHED, earlier_release, versions
 from tests.support import eventually
@@ -32,7 +31,7 @@ HERE = Path(__file__).parent
 @pytest.mark.parametrize("name", ["backup-1", *(f"{version}/backup" for version in versions(since="0.1.0"))])
 async def test_a_released_backup_founds_a_cluster_with_its_keys_and_leases(name: str, tmp_path: Path) -> None:
     held = json.loads((HERE / f"{name}.json").read_text())
-    backup = open_backup(HERE / name)
+    backup = verified_backup(HERE / name)
     config = NodeConfig(node=1, directory=tmp_path, cluster={1: "127.0.0.1:7399"}, cluster_token="new")
     await found_node(backup, tmp_path, config.cluster_id, 1, config.kv_limits, FIRST_REVISION)
     assert backup.facts.revision == held["revision"]
@@ -59,4 +58,4 @@ async def test_a_released_client_takes_a_backup_of_a_node_that_uses_xxh64(tmp_pa
         words = ["backup", str(tmp_path / "backup"), f"--endpoints={config.listen_client}", f"--timeout={PATIENCE_S:g}"]
         done = await asyncio.to_thread(subprocess.run, [*released, *words], capture_output=True, check=False)
     assert done.returncode == 0, done
-    assert open_backup(tmp_path / "backup").facts.keys == 1
+    assert verified_backup(tmp_path / "backup").facts.keys == 1

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import paxoskv
-from paxoskv.backup.reader import open_backup
+from tests.backup.making import verified_backup
 from tests.manual import blocks, read
 from tests.support import wait_for
 from tests.windows import programs
@@ -62,7 +62,7 @@ def test_a_backup_is_complete_and_private_and_leaves_no_draft(laptop, kv):
     kv.put("saved", programs.LARGE)
     laptop.run(programs.back_up, "monday.db")
     (file,) = laptop.directory.iterdir()
-    assert open_backup(file).facts.keys == kv.count("").key_count
+    assert verified_backup(file).facts.keys == kv.count("").key_count
     assert not file.stat().st_mode & stat.S_IRWXO  # Wine derives the mode from the access control list.
 
 
@@ -76,7 +76,7 @@ def test_a_backup_can_go_to_a_share(laptop):
     laptop.run(programs.back_up, rf"{share}\client.db")
     laptop.command("backup", rf"{share}\command.db")
     host.unlink()
-    assert sorted(open_backup(file).path.name for file in laptop.directory.iterdir()) == ["client.db", "command.db"]
+    assert sorted(verified_backup(file).path.name for file in laptop.directory.iterdir()) == ["client.db", "command.db"]
 
 
 def test_only_one_writer_gets_a_draft(laptop):

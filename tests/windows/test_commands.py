@@ -6,9 +6,9 @@ import stat
 
 import pytest
 
-from paxoskv.backup.reader import open_backup
 from paxoskv.cli.app import COMMANDS, UNIX_ONLY
 from scripts.cluster import http_endpoint
+from tests.backup.making import verified_backup
 from tests.windows import programs
 from tests.windows.laptop import PATIENCE_S, WINES_COMPLAINT, only_windows
 
@@ -59,11 +59,11 @@ def test_an_export_is_private_whatever_it_replaces(command, laptop, kv, mode):
 def test_backups_go_to_a_pipe_and_to_a_folder(command, laptop, kv):
     kv.put("saved", BINARY)
     (laptop.directory / "piped.db").write_bytes(command("backup", "-"))
-    assert open_backup(laptop.directory / "piped.db").facts.keys == kv.count("").key_count
+    assert verified_backup(laptop.directory / "piped.db").facts.keys == kv.count("").key_count
     (folder := laptop.directory / "daily").mkdir()
     command("backup", "--keep-days=1", folder.name)
     (file,) = folder.iterdir()
-    assert open_backup(file).facts.keys
+    assert verified_backup(file).facts.keys
     assert not file.stat().st_mode & stat.S_IRWXO
 
 

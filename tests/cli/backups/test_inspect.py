@@ -16,7 +16,6 @@ from pathlib import Path
 import pytest
 
 from paxoskv import testing
-from paxoskv.backup.reader import open_backup
 from paxoskv.backup.restore import found_node
 from paxoskv.node.config import NodeConfig
 from paxoskv.node.process.offline_inspection import identity_of
@@ -28,7 +27,7 @@ from paxoskv.storage.checkpoints import NEWEST, OLDER
 from paxoskv.storage.identity import FORMATS, encode_identity
 from paxoskv.storage.journal import Journal
 from paxoskv.storage.startup_checks import JOURNAL_NAME, MARK_NAME, WAL_NAME
-from tests.backup.making import FIRST_REVISION, machine_of, sent, write
+from tests.backup.making import FIRST_REVISION, machine_of, sent, verified_backup, write
 from tests.cli.conftest import Call
 
 pytestmark = pytest.mark.usefixtures("both_formats")
@@ -80,7 +79,7 @@ def test_recover_makes_a_backup_from_a_single_surviving_node(call: Call, crashed
     told = call("recover", str(crashed), str(path), "-o", "json").document
     assert (told["keys"], told["revision"]) == (20, 20)
     assert told["open_slots"] == [told["commit_slot"] + 1]
-    backup = open_backup(path)
+    backup = verified_backup(path)
     assert backup.facts.slot == told["open_slots"][0]
     assert picture(crashed) == before
     assert call("recover", str(crashed), str(path)).code == 2, "the file exists"
@@ -226,7 +225,7 @@ def test_recover_saves_the_readable_data_and_reports_the_missing_part(
     assert told in str(found.document)
     assert path.exists() is (keys is not None)
     if keys is not None:
-        assert (open_backup(path).facts.keys, found.document["missing"] is None) == (keys, not told)
+        assert (verified_backup(path).facts.keys, found.document["missing"] is None) == (keys, not told)
 
 
 @pytest.mark.skipif(sys.platform == "darwin", reason="on macOS the marker is empty")

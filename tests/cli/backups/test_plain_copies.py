@@ -14,8 +14,7 @@ from random import Random
 
 import pytest
 
-from paxoskv.backup.reader import open_backup
-from tests.backup.making import machine_of, sent, write
+from tests.backup.making import machine_of, sent, verified_backup, write
 from tests.cli.conftest import PATIENCE_S, Call, Shell, Spawn, ending, feed
 from tests.client.admin.backups import STATE, give
 from tests.client.fake import drop
@@ -208,7 +207,7 @@ async def test_a_pipe_gets_only_the_attempt_that_has_succeeded(shell: Shell, spa
         node.always["part"] = lambda connection, request, send=send: (drop if request[3] else send)(connection, request)
     code, out, _ = await ending(await spawn("backup", "-"))
     (tmp_path / "piped").write_bytes(out)
-    assert (code, open_backup(Path("piped")).facts.digest) == (0, machine_of(1).digest())
+    assert (code, verified_backup(Path("piped")).facts.digest) == (0, machine_of(1).digest())
 
 
 def test_a_backup_with_large_pages_that_exceeds_sqlites_cache_is_restored_from_a_pipe(call: Call, monkeypatch) -> None:

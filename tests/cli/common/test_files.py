@@ -14,8 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from paxoskv.backup.reader import open_backup
-from tests.backup.making import machine_of, sent, write
+from tests.backup.making import machine_of, sent, verified_backup, write
 from tests.cli.conftest import Call, Shell, Spawn, ending, feed
 from tests.client.admin.backups import give
 from tests.client.fake import hold
@@ -37,7 +36,7 @@ async def test_a_backup_goes_into_a_pipe(shell: Shell, spawn: Spawn, folder: Pat
     code, out, err = await ending(await spawn("backup", "-"))
     assert (code, err.startswith("standard output: revision ")) == (0, True)
     (tmp_path / "backup").write_bytes(out)
-    assert open_backup(tmp_path / "backup").facts.revision == machine_of(1).revision
+    assert verified_backup(tmp_path / "backup").facts.revision == machine_of(1).revision
     assert os.listdir(folder) == []
 
 
