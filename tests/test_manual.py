@@ -59,17 +59,9 @@ def test_every_error_and_every_recipe_has_its_place() -> None:
 
 def test_the_table_of_commands_is_that_of_the_program() -> None:
     table = read("docs/commands.md").partition("\n## All commands\n")[2].partition("\n## ")[0]
-    rows = re.findall(r"^\| `(.+?)` \| (.+?) \|(.*)\|$", table, re.MULTILINE)
-    context = click.Context(app.root)
-
-    def subcommands(name: str) -> list[str]:
-        command = app.root.get_command(context, name)
-        if isinstance(command, click.Group):
-            return command.list_commands(context)
-        return [action for one in command.params if one.name == "action" for action in one.type.choices]
-
-    assert [(name, purpose, re.findall(r"`(.+?)`", rest)) for name, purpose, rest in rows] == [
-        (name, verb.summary, subcommands(name)) for name, verb in app.COMMANDS.items()
+    rows = re.findall(r"^\| (.+?) \| (`.+`) \|$", table, re.MULTILINE)
+    assert [(task, re.findall(r"`(.+?)`", names)) for task, names in rows] == [
+        (task, list(verbs)) for task, verbs in app.TASKS.items()
     ]
 
 
