@@ -52,7 +52,10 @@ async def test_three_replicas_form_a_cluster_and_are_restored(tmp_path, members,
             return
         await kv.backup(tmp_path / "monday.db")
     shutil.rmtree(tmp_path / "data")
-    monkeypatch.setenv("TOKEN", "second")
+    # The page's own command makes the variables, because the previous release's page needs a further one.
+    made = await asyncio.to_thread(subprocess.getoutput, shown("docs/repairs.md", "echo TOKEN="))
+    for variable in made.split():
+        monkeypatch.setenv(*variable.split("="))
     for number in (1, 2, 3):
         command = await asyncio.create_subprocess_shell(
             example("docs/repairs.md", "paxoskv restore", number), cwd=tmp_path
