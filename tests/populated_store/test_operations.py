@@ -155,7 +155,7 @@ NOT_STORED = {
     "Store": "_leased_order _taken _walk on_detached pulse",
     "History": "_closed_bytes _closed_events _closed_memory_bytes _index _large _limits _segment_bytes_max"
     " _segment_events_max _tail dropped_bytes holds",
-    "FreeItems": "_noted on_change",
+    "FreeItems": "_noted _setbacks on_change",
     "SortedKeys": "_borders _ranks",
     "Leases": "_walk",
     "Sessions": "_known _limits _values",

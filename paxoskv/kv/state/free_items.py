@@ -1,7 +1,7 @@
 """The items of all queues that have no claim, so that picking one never has to pass the others (P89)."""
 
 from collections import defaultdict
-from collections.abc import Callable, Container, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from itertools import groupby
 from operator import itemgetter
 from typing import Final
@@ -17,6 +17,7 @@ from paxoskv.kv.recipe_keys.queue_keys import (
     PAUSED,
     SUSPECT,
     SUSPECTS,
+    TALLIES,
     TRIED,
     UNTRIED,
     WAITING,
@@ -24,13 +25,17 @@ from paxoskv.kv.recipe_keys.queue_keys import (
     is_among_items,
     is_number,
 )
+from paxoskv.kv.state.setbacks import Setbacks, is_first_run
 from paxoskv.kv.state.sorted_keys import SortedKeys
 
 NOTED_KEYS_MAX = 4096
 """So many keys are settled within some milliseconds (P42)."""
 
-_FOLDERS: Final = tuple(DIRECTORY + folder for folder in (ITEMS, CLAIMS, COUNTERS, SUSPECTS))
+_FOLDERS: Final = tuple(DIRECTORY + folder for folder in (ITEMS, CLAIMS, COUNTERS, SUSPECTS, TALLIES))
+_READ_FOLDERS: Final = tuple(DIRECTORY + folder for folder in (CLAIMS, COUNTERS, TALLIES))
+"""The folders in which the values matter too, because `Setbacks` reads them."""
 _PAUSED: Final = DIRECTORY + PAUSED
+_WAITING: Final = DIRECTORY + WAITING
 _folder_of: Final = itemgetter(slice(-NUMBER_DIGITS))
 _number_of: Final = itemgetter(slice(-NUMBER_DIGITS, None))
 
@@ -39,18 +44,21 @@ class FreeItems:
     """Follows from the stored keys alone, however they were written, so it is the same on every node.
 
     Changed keys are only noted at first. An item whose three keys change together is then looked at once, and
-    neighboring items enter or leave a list together.
+    neighboring items enter or leave a list together. The lists hold the store's own object for each key, which they
+    find in `order`, because the quota counts no copy.
     on_change: `settle` calls it with the directory of a queue whose ready work may have changed. It must not use the
     store.
     moved: the directories of the queues from which something was taken, or in which a wait has begun, since a node has
     last emptied this set. It is only for reports, and no command depends on it.
     """
 
-    __slots__ = ("_lists", "_noted", "_stored", "moved", "on_change")
+    __slots__ = ("_lists", "_noted", "_order", "_setbacks", "_stored", "moved", "on_change")
 
-    def __init__(self, stored: Container[bytes]) -> None:
+    def __init__(self, stored: Mapping[bytes, bytes], order: SortedKeys) -> None:
         self._stored = stored
+        self._order = order
         self._lists = [SortedKeys() for _ in FREE_KINDS]
+        self._setbacks = Setbacks(stored)
         self._noted: list[bytes] = []
         self.moved: set[bytes] = set()
         self.on_change: Callable[[bytes], None] | None = None
@@ -71,32 +79,52 @@ class FreeItems:
         self.settle()
         return self._lists[kind].count(start, end)
 
+    def setbacks(self) -> Setbacks:
+        """Return the items that have had a setback. The result is up to date until the store changes."""
+        self.settle()
+        return self._setbacks
+
     def note(self, keys: Iterable[bytes]) -> None:
         """Take note of keys that are being created or removed. Those outside of queues do no harm."""
         if len(self._noted) >= NOTED_KEYS_MAX:  # This comes first, because the store may not show the change yet.
             self.settle()
         self._noted += keys
 
+    def note_overwritten(self, key: bytes) -> None:
+        """Take note of a stored key that is getting another record. One outside of queues does no harm."""
+        if key.endswith(_READ_FOLDERS, 0, -NUMBER_DIGITS):
+            # Any key of the item leads to another look at it, but a noted claim would count as a move of the queue.
+            self.note((key[: key.rindex(DIRECTORY, 0, -NUMBER_DIGITS)] + DIRECTORY + COUNTERS + _number_of(key),))
+
     def settle(self) -> None:
         """Bring the lists up to date. Call this after every slot."""
         if not self._noted:
             return
-        queues: defaultdict[bytes, dict[bytes, None]] = defaultdict(dict)
+        # These are the changed items of each queue, and whether the key here is a copy instead of the store's own.
+        queues: dict[bytes, dict[bytes, bool]] = {}
         for folder, keys in groupby(sorted(self._noted), _folder_of):
             if folder.endswith(_FOLDERS):
                 base = folder[: folder.rindex(DIRECTORY) + len(DIRECTORY)]
-                items = base + ITEMS  # The lists share the bytes of a new item's key with the store.
-                queues[base] |= dict.fromkeys(keys if folder == items else [items + _number_of(key) for key in keys])
+                changed, items = queues.setdefault(base, {}), base + ITEMS
+                if folder == items:
+                    queues[base] = dict.fromkeys(keys, False) | changed
+                else:
+                    for key in keys:
+                        changed.setdefault(items + _number_of(key), True)
         noted = () if self.moved.issuperset(queues) else set(self._noted)  # A busy queue needs no further look.
         for base, changed in queues.items():
             if not is_among_items(base):  # Its items would be listed between those of the outer queue.
                 if base not in self.moved and self._has_moved(base, changed, noted):
                     self.moved.add(base)
-                self._place(base, sorted(changed))
-        paused = [key.removesuffix(PAUSED) for key in self._noted if key.endswith(_PAUSED)]
-        self.moved.update(paused)
+                self._place(base, changed)
+        paused, waiting = [], []
+        joined = b"".join(self._noted)  # One search through all keys usually shows that none needs a look of its own.
+        if joined.find(_PAUSED) >= 0:
+            paused = [key.removesuffix(PAUSED) for key in self._noted if key.endswith(_PAUSED)]
+            self.moved.update(paused)
         if self.on_change is not None:
-            waiting = (key[: at + len(DIRECTORY)] for key in self._noted if (at := key.find(DIRECTORY + WAITING)) > 0)
+            if joined.find(_WAITING) >= 0:
+                waiting = [key[: at + len(DIRECTORY)] for key in self._noted if (at := key.find(_WAITING)) > 0]
             for base in dict.fromkeys([*queues, *waiting, *paused]):
                 self.on_change(base)
         self._noted.clear()
@@ -114,18 +142,28 @@ class FreeItems:
                 return True
         return False
 
-    def _place(self, base: bytes, items: list[bytes]) -> None:
-        """Put each of some sorted items into the list that it belongs in, if any."""
-        stored, claims = self._stored, base + CLAIMS
+    def _place(self, base: bytes, changed: dict[bytes, bool]) -> None:
+        """Put each of some items into the lists that it belongs in, if any. changed: whether each key is a copy."""
+        items = sorted(changed)
+        stored, claims, counters = self._stored, base + CLAIMS, base + COUNTERS
         free: defaultdict[int, list[bytes]] = defaultdict(list)
+        started = []
         for item in filter(stored.__contains__, items):
-            if claims + (number := _number_of(item)) in stored or not is_number(number):
+            claim, counter = stored.get(claims + (number := _number_of(item))), stored.get(counters + number)
+            if (claim is not None and is_first_run(claim, counter)) or not is_number(number):
                 continue
-            if base + COUNTERS + number not in stored:
-                free[UNTRIED].append(item)
-            else:
-                free[SUSPECT if base + SUSPECTS + number in stored else TRIED].append(item)
+            own = self._order.own(item) if changed[item] else item
+            if claim is None and counter is None:
+                free[UNTRIED].append(own)
+                continue
+            started.append(own)
+            if claim is None:
+                free[SUSPECT if base + SUSPECTS + number in stored else TRIED].append(own)
         for listed in filter(None, self._lists):
             listed.discard_all(items)
         for kind, keys in free.items():
             self._lists[kind].add_all(keys)
+        if self._setbacks.has_items:
+            self._setbacks.discard_all(base, items)
+        if started:
+            self._setbacks.add_all(base, started)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 from sortedcontainers import SortedList
@@ -10,6 +10,7 @@ from sortedcontainers import SortedList
 from paxoskv.kv.recipe_keys.job_runs import FOLDER
 from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, MARK, is_mark
 from paxoskv.kv.state.free_items import FreeItems
+from paxoskv.kv.state.sorted_keys import SortedKeys
 
 DOT: Final = ord(".")
 """Every key of the index has it. A search for one byte rules out most others, several times sooner than `add` does."""
@@ -20,8 +21,8 @@ class RecipeIndex:
 
     __slots__ = ("free_items", "job_keys", "queue_marks")
 
-    def __init__(self, stored: Container[bytes]) -> None:
-        self.free_items = FreeItems(stored)
+    def __init__(self, stored: Mapping[bytes, bytes], order: SortedKeys) -> None:
+        self.free_items = FreeItems(stored, order)
         self.job_keys: SortedList = SortedList()
         self.queue_marks: SortedList = SortedList()
 

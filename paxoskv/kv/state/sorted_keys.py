@@ -100,6 +100,12 @@ class SortedKeys:
             return chunk[at]
         return self._chunks[number + 1][0] if number < len(self._borders) else None
 
+    def own(self, key: bytes) -> bytes:
+        """Return the set's own object for a key that is present. Keeping that one takes no further memory."""
+        found = self.first(key)
+        assert found == key, f"{key!r} is absent"
+        return found
+
     def count(self, start: bytes, end: bytes) -> int:
         """Return how many keys an interval has."""
         first, at, last, stop = self._places(start, end)

@@ -1,6 +1,7 @@
 """Counts the items of one queue, and finds its trouble. The state may change between steps.
 
-The order of the keys gives most counts without a visit to any item. Only items that have been started are visited.
+The store's indexes give the counts, however many items there are. Only the runs that have outlasted their time limit
+and the schedules that a worker could not read are visited.
 """
 
 import time
@@ -9,10 +10,9 @@ from collections.abc import Callable, Iterator
 from itertools import islice
 
 from paxoskv.internal.time_budget import Steps
-from paxoskv.kv.key_records import CREATED, HEADER_BYTES, LEASE, MODIFIED, header, is_deadline, value_head
+from paxoskv.kv.key_records import CREATED, MODIFIED, header, value_head
 from paxoskv.kv.operations import NUMBER_MAX
 from paxoskv.kv.queues.records import RECORD_BYTES_MAX, Record, decode
-from paxoskv.kv.queues.tallies import Tally, starts_in, tally_of
 from paxoskv.kv.queues.unread import Unread
 from paxoskv.kv.recipe_keys import queue_reports
 from paxoskv.kv.recipe_keys.queue_keys import DIRECTORY, FREE_KINDS, MARK, QueueLayout, end_of
@@ -55,11 +55,11 @@ class Inspection:
         """Return what the queue holds. While it is paused, only its parked items and its hung runs need anybody."""
         keys, found = self._keys, self._found
         found.is_paused, found.has_worker = (self._value(key) is not None for key in (keys.paused, keys.worker))
-        yield from self._visit(keys.claims, self._count_claim)
+        yield from self._visit(self._overrun_items, keys.items, self._count_hung)
         if not found.is_paused:
-            yield from self._visit(keys.counters, self._count_starts)
-            yield from self._visit(keys.all_unread, self._count_unread)
+            yield from self._visit(self._stored_keys, keys.all_unread, self._count_unread)
         self._now_s = time.time()
+        self._count_started()
         self._count_ready()
         if not found.is_paused and self._timekeeper.queue_moves.stands_still(
             self._machine.store, keys.base, self._now_s
@@ -67,10 +67,12 @@ class Inspection:
             self._count_overdue()
         return found
 
-    def _visit(self, folder: bytes, count: Callable[[bytes, bytes], None]) -> Steps[None]:
-        """Call `count` with the rest of the name and the record of each key in a folder."""
+    def _visit(
+        self, between: Callable[[bytes, bytes], Iterator[bytes]], folder: bytes, count: Callable[[bytes, bytes], None]
+    ) -> Steps[None]:
+        """Call `count` with the rest of the name and the record of each key that `between` finds in a folder."""
         at = folder
-        while chunk := list(islice(self._machine.store.stored_keys(at, end_of(folder)), _CHUNK)):
+        while chunk := list(islice(between(at, end_of(folder)), _CHUNK)):
             for key in chunk:
                 if packed := self._machine.store.packed(key):
                     count(key.removeprefix(folder), packed)
@@ -79,23 +81,27 @@ class Inspection:
             if len(chunk) == _CHUNK:
                 yield
 
-    def _count_claim(self, number: bytes, claim: bytes) -> None:
-        """Nothing but its lease field tells a worker's claim from the delay of a retry."""
-        if not self._machine.store.packed(self._keys.items + number):
-            return
-        if is_deadline(header(claim)[LEASE]):
-            self._found.retrying += 1
-        else:
-            self._found.claimed += 1
-            self._found.hung += len(claim) > HEADER_BYTES and self._is_old(header(claim)[MODIFIED])
+    def _stored_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
+        return self._machine.store.stored_keys(start, end)  # The store may have been replaced since the last step.
 
-    def _count_starts(self, number: bytes, counter: bytes) -> None:
-        keys, starts = self._keys, starts_in(value_head(counter, RECORD_BYTES_MAX))
-        if self._machine.store.packed(keys.items + number):
-            tally = tally_of(starts, decode(self._value(keys.tallies + number), Tally))
-            self._found.failing += tally.failed(starts) >= queue_reports.FAILURES
-            returning_s = self._now_s - tally.first_return_ms / 1000
-            self._found.returning += bool(tally.returned) and returning_s >= queue_reports.RETURNING_S
+    def _overrun_items(self, start: bytes, end: bytes) -> Iterator[bytes]:
+        return self._machine.store.recipes.free_items.setbacks().overrun.between(start, end)
+
+    def _count_hung(self, number: bytes, _item: bytes) -> None:
+        if claim := self._machine.store.packed(self._keys.claims + number):
+            self._found.hung += self._is_old(header(claim)[MODIFIED])
+
+    def _count_started(self) -> None:
+        keys, found, store = self._keys, self._found, self._machine.store
+        free, items = store.recipes.free_items, (keys.items, end_of(keys.items))
+        setbacks = free.setbacks()
+        not_free = store.stored_count(*items) - sum(free.count(kind, *items) for kind in FREE_KINDS)
+        found.retrying = setbacks.delayed.count(*items)
+        # Writes by hand can raise either count: with a claim that has no item, or with an item that has no number.
+        found.claimed = min(not_free, store.stored_count(keys.claims, end_of(keys.claims))) - found.retrying
+        if not found.is_paused:
+            found.failing = setbacks.failing.count(*items)
+            found.returning = setbacks.returned_by(keys.base, (self._now_s - queue_reports.RETURNING_S) * 1000)
 
     def _count_unread(self, name: bytes, packed: bytes) -> None:
         record = decode(self._value(self._keys.record(name)), Record)
@@ -108,8 +114,7 @@ class Inspection:
             store.stored_count(folder, end_of(folder)) for folder in (keys.all_waiting, keys.items, keys.all_parked)
         )
         due = self._due_by(now_s)
-        # Items may have been finished since their claims were counted.
-        found.waiting, found.ready = waiting - due, max(items - found.claimed - found.retrying, 0) + due
+        found.waiting, found.ready = waiting - due, items - found.claimed - found.retrying + due
         heads = (store.recipes.free_items.first(kind, keys.items, keys.items) for kind in FREE_KINDS)
         ages_s = [self._due_for_s()] if due else []
         if (first := min(filter(None, heads), default=None)) is not None:

@@ -15,8 +15,8 @@ from paxoskv.node.reads.view import View
 
 QUEUES = 50
 """The queues in one page."""
-_SEEKS = 14
-"""A report counts five intervals, and finds the first keys of nine."""
+_SEEKS = 20
+"""A report counts twelve intervals, and finds the first keys of eight."""
 
 
 def page(

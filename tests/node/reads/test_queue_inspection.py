@@ -1,11 +1,13 @@
 """How a node counts the items of a queue, and which trouble it finds."""
 
+import cProfile
 from types import SimpleNamespace
 
 import msgspec
 import pytest
 
 from paxoskv.kv import operations as ops
+from paxoskv.kv.key_records import DEADLINE
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queues.records import Record, encode
 from paxoskv.kv.queues.tallies import Tally
@@ -194,6 +196,40 @@ async def test_three_failures_and_an_hour_of_returns_are_reported(monkeypatch, s
     assert (await queue.troubles(), await queue.alarms()) == (troubles, ["failing"] * ("failing" in troubles))
     await queue.amend(ops.PAUSE)
     assert await queue.troubles() == {}
+
+
+@on_virtual_time
+async def test_a_report_makes_as_many_calls_for_a_large_backlog_of_tried_items(monkeypatch):
+    async def calls_for(count):
+        queue = Watched(monkeypatch)
+        store = queue.node.machine.store
+        for number in range(1, count + 1):
+            store.write(KEYS.item(number), b"v", 0)
+            store.write(KEYS.attempts(number), b"4", 0)
+            store.write(KEYS.tally(number), encode(Tally(returned=1, first_return_ms=number)), 0)
+            if number % 2:
+                store.write(KEYS.claim(number), b"", DEADLINE + 10**9)
+        await queue.node.put(KEYS.last, value=b"%d" % count)
+        await queue.put()
+        await queue.report()  # The first count of a sorted list prepares the later ones.
+        with cProfile.Profile() as profile:
+            report = await queue.report()
+        assert (report.ready, report.claimed, report.retrying) == (count // 2 + 1, 0, count // 2)
+        assert (report.failing, report.returning) == (count, count)
+        return sum(entry.callcount for entry in profile.getstats())
+
+    assert await calls_for(10_000) < 1.2 * await calls_for(100)
+
+
+@pytest.mark.parametrize(("stray", "ready"), [(KEYS.claim(9), 1), (KEYS.items + b"no number", 2)])
+@on_virtual_time
+async def test_a_key_that_was_written_by_hand_does_not_count_as_a_running_item(monkeypatch, stray, ready):
+    queue = Watched(monkeypatch)
+    await queue.put(2)
+    await queue.take(await queue.node.grant())
+    await queue.node.put(stray, value=b"")
+    report = await queue.report()
+    assert (report.ready, report.claimed, report.retrying) == (ready, 1, 0)
 
 
 @on_virtual_time
