@@ -156,7 +156,7 @@ NOT_STORED = {
     "History": "_closed_bytes _closed_events _closed_memory_bytes _index _large _limits _segment_bytes_max"
     " _segment_events_max _tail dropped_bytes holds",
     "FreeItems": "_noted _setbacks on_change",
-    "SortedKeys": "_borders _ranks",
+    "SortedKeys": "_borders _sums",
     "Leases": "_walk",
     "Sessions": "_known _limits _values",
     "Permissions": "_covered _covered_count _ended _owned _owned_count _ruled",
