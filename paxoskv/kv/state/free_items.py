@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
-from itertools import groupby
+from itertools import filterfalse, groupby
 from operator import itemgetter
 from typing import Final
 
@@ -102,12 +102,13 @@ class FreeItems:
             return
         # These are the changed items of each queue, and whether the key here is a copy instead of the store's own.
         queues: dict[bytes, dict[bytes, bool]] = {}
-        for folder, keys in groupby(sorted(self._noted), _folder_of):
+        # Of equal keys the latest comes first. That one has created the item, so it is the store's own.
+        for folder, keys in groupby(sorted(reversed(self._noted)), _folder_of):  # noqa: C414
             if folder.endswith(_FOLDERS):
                 base = folder[: folder.rindex(DIRECTORY) + len(DIRECTORY)]
                 changed, items = queues.setdefault(base, {}), base + ITEMS
                 if folder == items:
-                    queues[base] = dict.fromkeys(keys, False) | changed
+                    changed |= dict.fromkeys(filterfalse(changed.__contains__, keys), False)
                 else:
                     for key in keys:
                         changed.setdefault(items + _number_of(key), True)

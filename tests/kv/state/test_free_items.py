@@ -1,10 +1,13 @@
 """The index of a queue's items follows from the stored keys alone (P89), and holds no copy of them."""
 
+import gc
+import time
+import tracemalloc
 from random import Random
 
 import pytest
 
-from paxoskv.kv import commands, operations as ops
+from paxoskv.kv import commands, operations as ops, quota_usage
 from paxoskv.kv.key_records import LEASE, VALUE, is_deadline
 from paxoskv.kv.limits import KvLimits
 from paxoskv.kv.queues.records import decode, encode
@@ -12,6 +15,7 @@ from paxoskv.kv.queues.tallies import Tally, starts_in, tally_of
 from paxoskv.kv.recipe_keys.queue_keys import FREE_KINDS, SUSPECT, TRIED, UNTRIED, QueueLayout, end_of
 from paxoskv.kv.recipe_keys.queue_reports import FAILURES
 from paxoskv.kv.state import free_items
+from paxoskv.kv.state.store import Store
 from tests.kv import logs
 from tests.kv.driver import Driver
 from tests.kv.restored_machines import reloaded
@@ -113,3 +117,73 @@ def test_a_queue_without_free_items_gives_none_of_the_next_queue():
     driver.do((ops.ENQUEUE, later.base, (b"v",), 0))
     index = driver.machine.store.recipes.free_items
     assert [index.first(UNTRIED, keys.items, keys.items) for keys in (KEYS, later)] == [None, later.item(1)]
+
+
+def test_the_index_shares_the_key_of_an_item_that_was_created_twice_in_one_slot():
+    driver, put = Driver(), (ops.ENQUEUE, KEYS.base, (b"v",), 0)
+    driver.slot(commands.write(1, 1, 0, ops.txn([], [put, ops.put(b"k", b"", 404)])), commands.write(1, 2, 0, put))
+    store = driver.machine.store
+    (own,) = store.stored_keys(*ITEMS)
+    assert store.recipes.free_items.first(UNTRIED, KEYS.items, KEYS.items) is own
+
+
+def test_other_keys_between_the_items_do_not_make_settling_take_quadratic_time():
+    def settling_s(count):
+        store = Store(KvLimits())
+        keys = [KEYS.item(number) + ending for number in range(count) for ending in (b"", b"/note")]
+        store.create_all(keys, [b""] * len(keys), 0)
+        began_s = time.process_time()
+        store.recipes.free_items.settle()
+        return time.process_time() - began_s
+
+    assert min(settling_s(8000) for _ in range(3)) < 0.05 + 40 * settling_s(500)
+
+
+def send_back(store, keys, number, time_ms):
+    store.write(keys.item(number), b"v", 0)
+    store.write(keys.attempts(number), b"2", 0)
+    store.write(keys.tally(number), encode(Tally(returned=2, first_return_ms=time_ms)), 0)
+
+
+def allocated_after(work):
+    """Return a new store on which some work was done, and the memory that it takes."""
+    gc.collect()
+    tracemalloc.start()
+    try:
+        work(store := Store(KvLimits()))
+        store.recipes.free_items.settle()
+        store.shrink()
+        gc.collect()
+        return store, tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+
+def test_the_quota_covers_many_queues_with_one_returned_item_each():
+    def work(store):
+        for queue in range(1000):
+            send_back(store, QueueLayout(b"%d/.queue/" % queue), 1, 10**12)
+
+    store, allocated = allocated_after(work)
+    assert allocated < 1.4 * store.memory_bytes
+
+
+def test_one_returned_item_does_not_keep_the_memory_of_a_backlog_that_has_gone(monkeypatch):
+    def work(store):
+        for number in range(3000):
+            send_back(store, KEYS, number, 10**12)
+        store.recipes.free_items.settle()
+        store.remove([key for key in store.stored_keys(b"", b"") if not key.endswith(b"0000")])
+
+    monkeypatch.setattr(quota_usage, "SPARSE_BYTES_MIN", 1000)
+    assert allocated_after(work)[1] < 50_000
+
+
+def test_the_earliest_and_latest_returns_count_only_for_their_own_queue():
+    store, queues = Store(KvLimits()), [QueueLayout(b"%d/.queue/" % queue) for queue in range(3)]
+    for keys in queues:
+        send_back(store, keys, 1, 0)
+        send_back(store, keys, 2, 10**15 - 1)
+    setbacks = store.recipes.free_items.setbacks()
+    for keys in queues:
+        assert [setbacks.returned_by(keys.base, time_ms) for time_ms in (-0.5, 0, 1e15 - 2, 1e18)] == [0, 1, 1, 2]
