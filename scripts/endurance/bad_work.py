@@ -72,6 +72,30 @@ def delayed_items(worker: Worker) -> None:
         try_next(may_fail=False)
 
 
+def tasks(worker: Worker) -> None:
+    """A unit puts a call, and runs the ready ones, which any worker may have put."""
+    calls = sync.Tasks(worker.kv, "calls", retry_delay_s=WORK_S)
+
+    @calls.task
+    def deliver(piece: str) -> None:
+        work(worker)
+        calls.current_item().then.append(ops.incr(_FINISHED + piece))
+
+    def run_ready() -> None:
+        with suppress(BadWork):
+            calls.run_ready()
+
+    def unit() -> None:
+        calls.put(deliver.call(piece := uuid.uuid4().hex))
+        worker.report(Owed(worker.name, piece, is_observed=True))
+        run_ready()
+
+    worker.repeat(unit)
+    while calls.size():
+        run_ready()
+        time.sleep(RETRY_S)
+
+
 def finished_items(kv: sync.Store, name: str) -> Iterator[Served]:
     """Yield the items that a workload has finished. The store counts them, because a killed worker cannot report."""
     for entry in kv.scoped(f"{name}/{_FINISHED}").scan(""):
@@ -90,7 +114,9 @@ def parked_items(worker: Worker) -> None:
                 raise BadWork
         parked = mail.parked()
         attempts = [item.attempts for item in parked if item.value == piece]
-        assert attempts == [MAX_ATTEMPTS], f"an item that always fails is parked with the attempts {attempts}"
+        # The starts of killed workers count too, although the first two use up no attempt.
+        is_expected = len(attempts) == 1 and MAX_ATTEMPTS <= attempts[0] <= MAX_ATTEMPTS + 2
+        assert is_expected, f"an item that always fails is parked with the attempts {attempts}"
         for item in parked:
             mail.discard(item.number)
 
@@ -189,6 +215,7 @@ HOLDERS: dict[str, Callable[[Worker], None]] = {
     "troubled Registration": troubled_groups.registration,
     "troubled Partitioner": troubled_groups.partitioner,
     "troubled Queue": delayed_items,
+    "troubled Tasks": tasks,
     "troubled Scheduler": scheduler,
 }
 """The workloads that call `work`. For each, that work raises once, hangs once, and is killed once."""

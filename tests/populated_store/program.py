@@ -126,10 +126,19 @@ async def begin_timed_work(kv: paxoskv.Store, stack: AsyncExitStack) -> None:
     await queue.put("each year", key="each year", cron="@yearly", timezone="Europe/Berlin")
 
 
+async def begin_tasks(kv: paxoskv.Store) -> None:
+    """Leave a paused queue with a call that waits."""
+    tasks = paxoskv.Tasks(kv, "tasks")
+    await tasks.put(tasks.task(succeed).call())
+    await tasks.pause()
+
+
 async def die_at_work(endpoints: str, folder: str) -> None:
     async with connect(endpoints, "ann") as kv, AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
         await begin_work(kv.scoped(folder), stack, tasks)
         await begin_timed_work(kv.scoped(folder), stack)
+        if hasattr(paxoskv, "Tasks"):  # The previous release runs this file too.
+            await begin_tasks(kv.scoped(folder))
         await hold(kv.scoped(folder), stack, tasks)
         os._exit(0)
 

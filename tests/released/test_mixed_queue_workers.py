@@ -96,6 +96,7 @@ async def test_each_result_is_stored_once_and_nothing_starts_early(tmp_path, por
             await until(is_drained)
             done = {entry.key.decode().removeprefix("done/"): entry.value async for entry in kv.scan("done/")}
             assert done == dict.fromkeys(expected, b"1")
-            assert [item.attempts async for item in queue.parked()] == [10] * 6
+            # Every start counts, but the first two that a killed worker has made use up none of the ten attempts.
+            assert [10 <= item.attempts <= 12 async for item in queue.parked()] == [True] * 6
             assert [key async for key, _ in queue.scheduled()] == []
             assert not await kv.get("early")

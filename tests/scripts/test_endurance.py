@@ -173,7 +173,7 @@ def test_an_error_that_is_only_logged_is_reported_too(record, documented):
 
 @pytest.mark.parametrize("names", [WORKLOADS, BAD_WORK, RECIPES], ids=["endurance", "troubles", "growth"])
 def test_no_recipe_is_left_out(names):
-    results = {"Claim", "Contender", "Hit", "Item", "JobRun", "Schedule"}
+    results = {"Claim", "Contender", "Hit", "Item", "JobRun", "Schedule", "Task"}
     assert set(recipes.__all__) - results <= {name.removeprefix("troubled ").split(".")[0] for name in names}
 
 

@@ -55,7 +55,7 @@ SAFETY_RULES = {
         82,
         83,
         86,
-        *range(87, 92),
+        *range(87, 93),
     )
 }
 """A breach of these loses data or gives a wrong answer. A breach of the others costs time or availability."""

@@ -270,15 +270,16 @@ async def test_a_parked_item_leads_from_the_overview_to_the_table_of_queues(stag
         async with queue.claim():
             int("full")
     await stage.kv.txn(then=[await queue.putting("a", "b")])
-    cells = "[...document.querySelectorAll('.queues tbody tr > *')].slice(0, 6).map((one) => one.innerText).join()"
+    cells = "[...document.querySelectorAll('.queues tbody tr > *')].slice(1, 6).map((one) => one.innerText).join()"
     async with stage.tab() as tab:
         await tab.sees("1 queue has parked items", "#queue-problems")
         await tab.click(".problems a", "Show the queues")
-        await tab.until(f"{cells} === 'table/<b>,0,2,0,0,1'")
+        await tab.sees("table/<b>", ".queues tbody")
+        await tab.until(f"{cells} === '0,2,0,0,1'")
         await queue.get()
-        await tab.until(f"{cells} === 'table/<b>,0,1,0,0,1'")
+        await tab.until(f"{cells} === '0,1,0,0,1'")
         await stage.kv.delete_range("table/")
-        await tab.sees("No queue was found")
+        await tab.sees("No queue in trouble was found")
 
 
 async def test_the_last_run_of_a_job_is_shown_as_text(stage: Stage) -> None:
