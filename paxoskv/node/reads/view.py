@@ -7,10 +7,10 @@ waits: a method answers at once, or returns `Steps`. `paxoskv.node.reads.executo
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from paxoskv.internal.memory_budget import SMALL_BYTES, MemoryBudget
 from paxoskv.internal.time_budget import Steps
@@ -72,6 +72,13 @@ class Unchanged(NamedTuple):
     later: int
 
 
+class Denial(Protocol):
+    """Writes the audit log for a read that is denied, and returns its refusal."""
+
+    def __call__(self, caller: Caller, need: Need | None, *, lease: int = 0) -> Refusal:
+        """need, lease: what the caller may not use. Without them, the read is for administrators."""
+
+
 @dataclass(slots=True)
 class Source:
     """What all views of a node share."""
@@ -80,7 +87,7 @@ class Source:
     freshness: Freshness
     timekeeper: Timekeeper
     backlog: MemoryBudget
-    denial: Callable[[Caller, Need | None], Refusal]  # also writes the audit log
+    denial: Denial
     totals: Totals = field(default_factory=lambda: deque(maxlen=_LISTS_MAX))
     line_orders: WaitQueueIndex = field(default_factory=WaitQueueIndex)
     unchanged: deque[Unchanged] = field(default_factory=lambda: deque(maxlen=_LISTS_MAX))
@@ -290,7 +297,7 @@ class View:
         user = self.caller.user_in(machine.rights)
         is_own = machine.may_use_lease(user, lease) and machine.rights.may_keep(user, machine.leased(lease))
         if not is_own and not is_deadline(lease):
-            raise self.source.denial(self.caller, None)
+            raise self.source.denial(self.caller, None, lease=lease)
         left = list(islice(machine.store.leased_from(lease, after + b"\0"), limit + 1)) if limit else []
         keys: list[bytes] = []
         size_bytes = 0
