@@ -185,6 +185,8 @@ def _class_with_fields(kind: Any) -> type | None:
     origin = origin_of(unwrapped(kind)[0])
     if not isinstance(origin, type):
         return None
+    if generic := getattr(origin, "__pydantic_generic_metadata__", {}).get("origin"):
+        origin = generic  # For pydantic, `Box[int]` is a subclass, but a type checker lets a `Box(1)` pass as one.
     return origin if dataclasses.is_dataclass(origin) or _is_struct(origin) or is_pydantic(origin) else None
 
 

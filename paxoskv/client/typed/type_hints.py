@@ -63,8 +63,11 @@ def constrained(hint: Any, constraints: tuple[Any, ...]) -> Any:
 
 
 def with_defaults(kind: Any) -> Any:
-    """Return `Box[int]` for a plain `Box` that is declared as `class Box[T = int]`, and any other type as it is."""
-    defaults = {} if get_origin(kind) else _arguments(kind)
+    """Return `Box[int]` for a plain `Box` that is declared as `class Box[T = int]`, and any other type as it is.
+
+    pydantic applies the defaults of a model itself, and its `Box[int]` would be another class.
+    """
+    defaults = {} if get_origin(kind) or hasattr(kind, "__pydantic_generic_metadata__") else _arguments(kind)
     if not defaults or len(defaults) < len(kind.__parameters__):
         return kind
     return kind[*chain.from_iterable(defaults.values())]

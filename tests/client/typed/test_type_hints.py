@@ -328,3 +328,18 @@ class Attachment[T]:
 async def test_the_stored_bytes_of_a_generic_dataclass_of_pydantic_keep_their_format(kv):
     await kv.put("k", '{"label":1,"content":"YWJj"}')  # That is "abc" in Base64, as 0.17.0 has stored it.
     assert await kv.typed(Attachment[int]).get("k") == Attachment(1, b"abc")
+
+
+class Page[T = int](pydantic.BaseModel):
+    items: list[T]
+
+
+@pytest.mark.parametrize(
+    ("kind", "read_as"), [(Page, Page), (Page[int], Page[int]), (Annotated[Page[int], 1], Page[int])]
+)
+async def test_a_view_of_a_generic_model_takes_an_object_of_the_plain_class(kv, kind, read_as):
+    await kv.typed(kind).put("k", Page(items=[1]))
+    page = await kv.typed(kind).get("k")
+    assert (type(page), page.items) == (read_as, [1])
+    with pytest.raises(BadRequest):
+        await kv.typed(kind).put("k", Page[str](items=["one"]))
