@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from tests.sync.greenlets import patching
+
 START = """
 import os, signal, sys, threading, time
 from paxoskv import sync
@@ -71,4 +73,32 @@ def test_stopping_sees_the_leadership_held_and_its_end_releases_it(node, name: s
     command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", patch + START + program, node.endpoint]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (done.returncode, done.stdout, done.stderr) == (0, output, "")
+    assert node.store.machine.keys == 0
+
+
+TIMED_OUT = """
+from contextlib import ExitStack
+
+def campaign():
+    try:
+        with ExitStack() as stack:  # The timeout begins with the work, so that it cannot end the campaign instead.
+            sync.Election(kv, "name").lead(lambda: (stack.enter_context(library.Timeout(0.01)), time.sleep(3600)))
+    except library.Timeout:
+        print("timed out")
+    finally:
+        ended.set()
+
+ended = threading.Event()
+library.spawn(campaign)
+ended.wait()
+kv.close()
+"""
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_a_timeout_around_lead_ends_it_in_any_greenlet(node, library):
+    program = f"{patching(library)}library = {library}{START}{TIMED_OUT}"
+    command = [sys.executable, "-W", "ignore::DeprecationWarning", "-c", program, node.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert (done.returncode, done.stdout) == (0, "timed out\n"), done.stderr
     assert node.store.machine.keys == 0

@@ -107,6 +107,13 @@ def _is_interrupt(error: BaseException) -> bool:
     return bool(patched_gevent() or patched_eventlet()) and _is_from_signal(error)
 
 
+def as_in_callers_greenlet(ending: Ending) -> Ending:
+    """Return the ending of work in a greenlet that the program can interrupt, with a timeout or a `kill` of its own."""
+    if isinstance(ending.error, Exception | SystemExit | asyncio.CancelledError | None):
+        return ending
+    return ending._replace(is_interrupt=True) if patched_gevent() or patched_eventlet() else ending
+
+
 def as_in_own_thread(ending: Ending) -> Ending:
     """Return the ending of work in a lent thread as that of a thread of its own, in which an exit is no interrupt."""
     return (
