@@ -182,7 +182,8 @@ class TroubledRun(RecipeRun):
             self._govern((GIVE, USER, ROLE))
 
     def _admin(self) -> paxoskv.sync.Client:
-        return paxoskv.sync.connect(self._nodes.endpoints, user=ADMIN, password=self._password)
+        """Its first login at a restarted node needs a slow hash, which a busy machine stretches over seconds."""
+        return paxoskv.sync.connect(self._nodes.endpoints, user=ADMIN, password=self._password, timeout_s=PATIENCE_S)
 
     def _enforce_roles(self) -> None:
         verifier = make_verifier(self._password)
