@@ -58,7 +58,7 @@ def _install(home: Path) -> None:
     output(*pip, "--no-deps", ROOT)
     if minor < older_python.REQUIRED_MINOR:
         older_python.adapt(packages)
-        click.echo(f"== NOT RUN: Python 3.15 for Windows, which conda-forge lacks; 3.{minor} runs an adapted copy")
+        click.echo(f"== conda-forge has no Python 3.15 for Windows, so 3.{minor} runs an adapted copy of paxoskv")
 
 
 def _variables(folder: Path) -> dict[str, str]:
