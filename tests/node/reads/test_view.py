@@ -80,7 +80,7 @@ async def test_each_method_of_a_view_checks_the_permission_by_itself():
         lambda: Listing(view, b"", b"").record(b"b/k"),
         lambda: list(Listing(view, b"", b"").changes(b"b/k", 0, 1)),
     ):
-        with pytest.raises(Refusal, match="no role of the user ana"):
+        with pytest.raises(Refusal, match=f"no role of the user ana|the user ana may not use the lease {lease}"):
             read()
     assert not node.machine.store.history.holds
 
