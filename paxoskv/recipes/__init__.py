@@ -26,9 +26,8 @@ lazy from paxoskv.recipes.jobs.periodic_job import PeriodicJob
 lazy from paxoskv.recipes.jobs.scheduler import Scheduler
 lazy from paxoskv.recipes.locks import Contender, Lock, RWLock, Semaphore
 lazy from paxoskv.recipes.partitioner import Partitioner
-lazy from paxoskv.recipes.queue.claim_block import Claim
 lazy from paxoskv.recipes.queue.items import Item
-lazy from paxoskv.recipes.queue.queue import Queue
+lazy from paxoskv.recipes.queue.queue import Claim, Queue
 lazy from paxoskv.recipes.queue.schedules import Schedule
 lazy from paxoskv.recipes.rate_limiter import Hit, RateLimiter
 lazy from paxoskv.recipes.registration import Registration

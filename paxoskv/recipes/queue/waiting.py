@@ -60,15 +60,6 @@ class Waiting:
             if consumers.pop(ticket, None) is not None and not internals_for_recipes.why_closed(self._kv):
                 internals_for_recipes.begin_background(self._kv, self._leave(ticket), "leaving a queue's line")
 
-    def refuse_if_closing(self) -> None:
-        """Leave an item to other consumers. While the process exits, a waiting thread would never receive it."""
-        if reason := internals_for_recipes.why_closed(self._kv):
-            raise Unavailable(reason)
-
-    def timeout_error(self, timeout_s: float | None) -> TimeoutError:
-        """Return the error of a consumer whose wait has ended without an item."""
-        return TimeoutError(f"{self._what} had no free item within {timeout_s} s")
-
     async def _look(self, ticket: int, room: int, takes_suspect: bool, wait_s: float) -> bool:
         """Return whether anything is ready. With room, wait for that for up to `wait_s`, or until a reason to ask."""
         kv, loop = self._kv, asyncio.get_running_loop()
