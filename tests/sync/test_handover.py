@@ -82,7 +82,7 @@ from contextlib import ExitStack
 def campaign():
     try:
         with ExitStack() as stack:  # The timeout begins with the work, so that it cannot end the campaign instead.
-            sync.Election(kv, "name").lead(lambda: (stack.enter_context(library.Timeout(0.01)), time.sleep(3600)))
+            sync.Election(kv, "name").lead(lambda: (stack.enter_context(library.Timeout(0.01)), ended.wait()))
     except library.Timeout:
         print("timed out")
     finally:

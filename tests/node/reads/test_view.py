@@ -71,7 +71,6 @@ async def test_each_method_of_a_view_checks_the_permission_by_itself():
         lambda: next(view.select(Query(b"a/", b"b0"))),
         lambda: next(view.prepare(b"a/", b"b0", 1)),
         lambda: next(view.all_hold([ops.compare(ops.VERSION, ops.EQUAL, key, 1) for key in (b"a/", b"b")])),
-        lambda: view.own_lease(lease, b"", 0, 0),
         lambda: view.leases(0, 1),
         lambda: view.origin(lease),
         lambda: view.some_leased(lease, 1),
@@ -80,8 +79,10 @@ async def test_each_method_of_a_view_checks_the_permission_by_itself():
         lambda: Listing(view, b"", b"").record(b"b/k"),
         lambda: list(Listing(view, b"", b"").changes(b"b/k", 0, 1)),
     ):
-        with pytest.raises(Refusal, match=f"no role of the user ana|the user ana may not use the lease {lease}"):
+        with pytest.raises(Refusal, match="no role of the user ana"):
             read()
+    with pytest.raises(Refusal, match=f"the user ana may not use the lease {lease}"):
+        view.own_lease(lease, b"", 0, 0)
     assert not node.machine.store.history.holds
 
 
