@@ -12,7 +12,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -103,16 +103,16 @@ def running(script: str, volume: Path | None = None, *, is_installed: bool = Tru
     """
     check_ready(DEBIAN, BASE)
     with tempfile.TemporaryDirectory(dir=BUILD) as directory:
-        root, disks = Path(directory, "root"), (Path(directory, "disk"), volume or Path(directory, "volume"))
+        root, system, volume = Path(directory, "root"), Path(directory, "disk"), volume or Path(directory, "volume")
         fill(root, DEBIAN)
         if is_installed:
             install(root / TRIAL)
         (root / TRIAL / script).rename(root / TRIAL / "trial.sh")
         yield root / TRIAL
-        pack(root, disks[0])
-        _make_disk(disks[1])
+        pack(root, system)
+        _make_disk(volume)
         click.echo("booting")
-        _boot(root, disks)
+        _boot(root, system, volume)
 
 
 def check_ready(*systems: Path) -> None:
@@ -186,28 +186,29 @@ def _make_disk(disk: Path) -> None:
     os.truncate(disk, DISK_BYTES)
 
 
-def emulator(root: Path, disks: Sequence[Path], console: Path, kernel_arguments: str) -> list[str]:
-    """Return the command that boots the kernel in the folder `root`, with the system on the first disk."""
-    command = [
+def emulator(root: Path, system: Path, console: Path, kernel_arguments: str) -> list[str]:
+    """Return the command that boots the kernel in the folder `root`, with its system on the disk `system`.
+
+    Attach any other disk with virtio. Linux scans NVMe disks at the same time, and names them in the order of their
+    answers, so a second one could become the root.
+    """
+    return [
         *("qemu-system-x86_64", "-accel", "tcg", "-no-reboot"),
         # The machine's clock counts instructions, so that a slow or busy host does not cause timeouts in it.
         *("-icount", "shift=0"),
         *("-nodefaults", "-display", "none", "-nic", "none"),
         *("-kernel", str(next(root.glob("boot/vmlinuz-*"))), "-append", f"{KERNEL_ARGUMENTS} {kernel_arguments}"),
-        *("-device", "nvme,serial=disks"),
+        *("-drive", f"file={system},format=raw,if=none,id=system,cache=unsafe"),
+        *("-device", "nvme,serial=system,drive=system"),
         *("-serial", f"file:{console}"),
     ]
-    for number, disk in enumerate(disks, start=1):
-        command += ["-drive", f"file={disk},format=raw,if=none,id=disk{number},cache=unsafe"]
-        command += ["-device", f"nvme-ns,drive=disk{number},nsid={number}"]
-    return command
 
 
-def _boot(root: Path, disks: tuple[Path, Path]) -> None:
+def _boot(root: Path, system: Path, volume: Path) -> None:
     """Run the machine until it powers off. The first serial port is its console, and the second has our output."""
     console = BUILD / "console.log"
-    command = ["timeout", "--foreground", str(TIMEOUT_S), *emulator(root, disks, console, RUN_SCRIPT)]
-    command += ["-m", "4G", "-serial", "stdio"]
+    command = ["timeout", "--foreground", str(TIMEOUT_S), *emulator(root, system, console, RUN_SCRIPT)]
+    command += ["-drive", f"file={volume},format=raw,if=virtio,cache=unsafe", "-m", "4G", "-serial", "stdio"]
     last = ""
     with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True, errors="replace") as vm:
         assert vm.stdout is not None

@@ -4,7 +4,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 source checks.sh
 export HOME=$PWD
-VOLUME=/dev/nvme0n2
+VOLUME=/dev/vda
 
 report() {
     (($? == 0)) && return
@@ -27,6 +27,7 @@ start_podman() {
 # Compose would take the serial port for a terminal, and expect a keyboard. sed does not wait for leftover processes.
 (
     trap report EXIT
+    modprobe -a virtio_pci virtio_blk
     systemctl start dbus
     source ./trial.sh
     sync
