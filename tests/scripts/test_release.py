@@ -252,6 +252,7 @@ def test_an_accepted_pass_counts_until_the_next_change(clone):
     [
         ("touch docs/speed.md", ["tests"]),
         ("touch docs/proof.md", []),
+        ("mkdir -p scripts/measure && touch scripts/measure/results.json && git add -f scripts", ["tests"]),
         ("mkdir -p paxoskv/verification/simulator && touch paxoskv/verification/simulator/a.py", ["tests", "mutants"]),
         ("touch tests/test_new.py", ["tests", "mutants"]),
         ("echo '__version__ = 2' >paxoskv/version.py", ["tests"]),
