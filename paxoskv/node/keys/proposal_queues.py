@@ -31,8 +31,11 @@ BATCH_WEIGHT_MS_MAX = 50.0
 """A batch always takes one command, and takes more until applying it would last this long."""
 
 
-class Submitted(Struct, gc=False):
-    """A command that waits for its slot, or for its answer."""
+class Submitted(Struct):
+    """A command that waits for its slot, or for its answer.
+
+    Its waiter leads back to the node. With `gc=False`, a node that the simulator has killed would never be freed.
+    """
 
     command: bytes
     fields: Command  # `command`, decoded
@@ -40,7 +43,7 @@ class Submitted(Struct, gc=False):
     arrived_s: float
 
 
-class Batch(Struct, gc=False):
+class Batch(Struct):
     """The commands for one slot."""
 
     commands: list[Submitted]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import sqlite3
@@ -15,6 +16,7 @@ import pytest
 
 from paxoskv import paxos
 from paxoskv.net.peers import transfer_send_window
+from paxoskv.node.keys.proposals import Proposals
 from paxoskv.node.state import checkpoint_sender, checkpoint_transfer_pacing
 from paxoskv.verification.simulator import CATALOGUE, MARKS, Plan, draw, run_plan, run_seed, run_seeds
 from paxoskv.verification.simulator.checks.client_replies import Judge
@@ -40,6 +42,19 @@ def test_without_faults_nothing_is_lost_or_unknown(seed: int) -> None:
     assert result.passed, result.violation
     assert not result.faults
     assert not result.marks["quarantine"]
+
+
+def test_a_run_frees_the_nodes_that_were_killed_with_writes_in_flight() -> None:
+    def nodes() -> int:
+        gc.collect()
+        gc.collect()  # The first has only finalized the coroutines.
+        return sum(type(one) is Proposals for one in gc.get_objects())
+
+    before = nodes()
+    result = run_seed(8, kinds=("kill in a write", "kill all"))
+    assert result.passed, result.violation
+    assert result.faults["kill in a write"]
+    assert nodes() <= before
 
 
 @pytest.mark.usefixtures("short_lives")
