@@ -29,7 +29,8 @@ STEPS: dict[str, Callable[[], None]] = {
 def main(steps: tuple[str, ...]) -> None:
     """Run the named steps, or all. Downloads and logs go into build/deploy.
 
-    A trial that passes leaves a stamp in build/release, so `make release` does not repeat it.
+    A trial that passes leaves a stamp in scripts/deploy/passed. Commit the stamp, so that `make release`
+    does not repeat the trial in any clone.
 
     \b
     download          fetch Debian and Python for the virtual machines

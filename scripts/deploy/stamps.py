@@ -10,7 +10,8 @@ from contextlib import contextmanager
 from scripts.deploy.files import ROOT
 from scripts.etcd.tools import output
 
-STAMPS = ROOT / "build/release/deploy"
+STAMPS = ROOT / "scripts/deploy/passed"
+"""The stamps are committed, because the trials take hours, and a pass depends on the files and not on the clone."""
 TRIED = {
     "systemd": ("paxoskv@.service",),
     "upgrade": ("paxoskv@.service",),
@@ -36,16 +37,16 @@ _PROSE = re.compile(r"^ *#(?!   ).*\n", re.MULTILINE)
 @contextmanager
 def stamping(trial: str) -> Iterator[None]:
     """If the block succeeds, note that the trial has passed, with the texts that its files had when it began."""
-    stamp, digest = STAMPS / f"{trial}.passed", _digest(trial)
+    stamp, digest = STAMPS / trial, _digest(trial)
     stamp.unlink(missing_ok=True)
     yield
     STAMPS.mkdir(parents=True, exist_ok=True)
-    stamp.write_text(digest)
+    stamp.write_text(f"{digest}\n")
 
 
 def open_trials(release: str) -> list[str]:
     """Return the trials whose files have changed since the commit `release`, and have not passed as they are now."""
-    passed = {stamp.stem: stamp.read_text() for stamp in STAMPS.glob("*.passed")}
+    passed = {stamp.name: stamp.read_text().strip() for stamp in STAMPS.glob("*")}
     return [trial for trial in TRIED if _digest(trial) not in (passed.get(trial), _digest(trial, release))]
 
 

@@ -26,6 +26,7 @@ _READERS = {
     "tests/verification/simulator/*": _TESTS_OF_SIMULATOR,
     "tests/released/commits.toml": _PYTEST | {"upgrade"},
     "tests/*": _PYTEST | {"lint", "mutants", "progress"},
+    "scripts/deploy/passed/*": set(),
     "scripts/measure/results.json": _SHORT_TESTS,
     "scripts/release/readme.sh": _SHORT_TESTS,
     "scripts/release/steps.py": {"lint", "tests"},  # A step whose command has changed is out of date anyway.

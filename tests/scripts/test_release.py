@@ -26,6 +26,7 @@ from scripts.release.steps import Step
 from tests.manual import PAGES, ROOT, read
 
 GIT = "git -c user.name=a -c user.email=a@example.org -c commit.gpgsign=false"
+STAMPS = stamps.STAMPS.relative_to(stamps.ROOT)
 
 
 class Clone:
@@ -252,6 +253,7 @@ def test_an_accepted_pass_counts_until_the_next_change(clone):
     [
         ("touch docs/speed.md", ["tests"]),
         ("touch docs/proof.md", []),
+        (f"mkdir -p {STAMPS} && touch {STAMPS}/compose && git add -f scripts", []),
         ("mkdir -p scripts/measure && touch scripts/measure/results.json && git add -f scripts", ["tests"]),
         ("mkdir -p paxoskv/verification/simulator && touch paxoskv/verification/simulator/a.py", ["tests", "mutants"]),
         ("touch tests/test_new.py", ["tests", "mutants"]),
