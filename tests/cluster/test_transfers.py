@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import paxoskv
 from paxoskv import Consistency
-from paxoskv.errors import Unavailable
 from tests.cluster.clusters import Cluster
-from tests.support import PortLease, eventually
+from tests.cluster.leadership import make_leader
+from tests.support import PortLease
 
 
 @asynccontextmanager
@@ -59,17 +59,6 @@ async def users(cluster: Cluster) -> AsyncIterator[Callable[[int], Awaitable[Non
         assert (await kv.get(b"counter")).value == b"%d" % written
 
 
-async def move(operator: paxoskv.Client, successor: int) -> None:
-    """Let a node lead; on a busy machine it may take more than one try."""
-
-    async def moved() -> bool:
-        with suppress(Unavailable):
-            return (await operator.transfer(successor)).leader == successor
-        return False
-
-    await eventually(moved, 60.0, f"node {successor} to lead")
-
-
 async def test_leadership_goes_round_under_load(tmp_path: Path, ports: PortLease) -> None:
     """No client sees an error, and every write happens once; also when the leader is stopped."""
     async with (
@@ -79,7 +68,7 @@ async def test_leadership_goes_round_under_load(tmp_path: Path, ports: PortLease
     ):
         for successor in (1, 2, 3, 2, 1):
             await more(30)
-            await move(operator, successor)
+            await make_leader(operator, successor)
         await more(30)
         leader = await cluster.leader()  # node 1, unless a pause of the machine has caused another election
         assert await leader.stop() == 0

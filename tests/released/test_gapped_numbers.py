@@ -11,6 +11,7 @@ import pytest
 from paxoskv.kv import replies
 from scripts.upgrade import PREVIOUS_RELEASE, ROOT
 from tests.cluster.clusters import Cluster
+from tests.cluster.leadership import make_leader
 from tests.released.history import earlier_release
 
 
@@ -37,10 +38,8 @@ async def test_a_burst_runs_once_under_a_leader_of_either_version_and_the_digest
     cluster[3].through = ["env", f"PYTHONPATH={tmp_path / 'released'}", "PYTHONSAFEPATH=1"]
     async with cluster, cluster.connect() as kv:
         counts = []
-        await kv.put("first", "")
-        await cluster.agreement()  # A node takes over only when it is connected.
         for leader in (3, 1):
-            await kv.transfer(leader)
+            await make_leader(kv, leader)
             await asyncio.gather(*(kv.put(f"key/{at}", "v") for at in range(1500)))
             counts += await asyncio.gather(*(kv.incr("count") for _ in range(1500)))
         assert sorted(count.value for count in counts) == list(range(1, 3001))
