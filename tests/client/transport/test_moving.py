@@ -6,6 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from paxoskv import aio
+from paxoskv.client import internals_for_recipes
 from paxoskv.client.client import SILENCE_S_MAX
 from paxoskv.client.transport.session import SILENT_S_MAX
 from paxoskv.errors import SessionExpired
@@ -17,11 +18,15 @@ from tests.support import eventually
 pytestmark = pytest.mark.core
 
 
-async def put_before_a_move(kv, trio, *, leader, idle_s=2 * SILENT_S_MAX):
+async def put_before_a_move(kv, trio, *, leader, idle_s=2 * SILENT_S_MAX, is_woken=False):
     """Return a put whose answer the first node owes when it names the second as the leader."""
     await kv.put("key", "old")
     trio[0].tell(protocol.LEADER, leader, "")  # Without an address, the client cannot move yet.
     await asyncio.sleep(idle_s)
+    if is_woken:
+        woken = internals_for_recipes.consumers(kv)[1] = asyncio.get_running_loop().create_future()
+        trio[0].tell(protocol.WOKEN, 1)
+        assert await woken
     trio[0].plan["put"].append(hold)
     putting = asyncio.create_task(kv.put("key", "new"))
     await eventually(lambda: trio[0].held)
@@ -30,9 +35,10 @@ async def put_before_a_move(kv, trio, *, leader, idle_s=2 * SILENT_S_MAX):
     return putting
 
 
-async def test_a_write_under_an_expired_session_gets_the_answer_of_its_follower_before_the_client_moves(trio):
+@pytest.mark.parametrize("is_woken", [False, True], ids=["silent", "woken for a queue"])
+async def test_a_write_under_an_expired_session_gets_the_answer_of_its_follower_before_the_client_moves(trio, is_woken):
     async with aio.connect(trio[0].endpoint) as kv:
-        putting = await put_before_a_move(kv, trio, leader=2)
+        putting = await put_before_a_move(kv, trio, leader=2, is_woken=is_woken)
         trio[0].store.expire_sessions()
         await asyncio.sleep(0.3)
         trio[0].release()
