@@ -38,7 +38,8 @@ class ClusterCalls(Calls):
     async def transfer(self, node: int) -> TransferResult:
         """Transfer leadership to `node`, for example before restarting the leader. Do nothing if it already leads.
 
-        Clients wait for about as long as a write takes, and no call fails.
+        Clients wait for about as long as a write takes. No call fails, except that a write can raise SessionExpired if
+        its client has been idle for longer than a session lasts.
         Raises: BadRequest if the cluster has no such node; Unavailable, with the reason, if the node does not take
         over, or if no answer confirms that it has. The call is safe to repeat.
         """
