@@ -122,7 +122,14 @@ class Orchestrator:
             self.clusters.add((await self.status(replica.address))["cluster"])
 
     async def status(self, address: str) -> dict:
-        return await paxoskv.node_status(port_of(address, -100), **self.access)
+        """Ask until the node answers, because it ends a TLS handshake that a stall has stretched beyond its limit."""
+
+        async def ask() -> dict | None:
+            with suppress(paxoskv.Unavailable):
+                return await paxoskv.node_status(port_of(address, -100), **self.access)
+            return None
+
+        return await eventually(ask, PATIENCE_S, f"{address} tells its status")
 
     async def launch(self, addresses: list[str], listed: list[str], workers: int = 1) -> None:
         await self.gate(*[self.start(address, listed, workers=workers) for address in addresses])
