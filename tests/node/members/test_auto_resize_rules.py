@@ -189,6 +189,19 @@ def test_a_learner_that_an_operator_has_added_stays_one() -> None:
     assert due(cluster(*4 * [lists(1, 2, 3, 4)], learners=[4])) is None
 
 
+def test_a_new_replica_that_appears_just_before_its_removal_gets_its_vote() -> None:
+    old, records = 3 * [lists(*THREE)], {"a:4": Record(4, INVITED)}
+    removal = auto_resize_rules.next_step(cluster(*old, GONE, learners=[4], records=records), "a:1")
+    assert removal.request == ChangeRequest(REMOVE, 4)
+    records = auto_resize_rules.merged(records, removal.records)
+    assert due(cluster(*old, lists(*FIVE), learners=[4], records=records)) == ChangeRequest(PROMOTE, 4)
+    assert due(cluster(*old, lists(), learners=[4], records=records)) is None, "an ordinary node asks for no vote"
+
+
+def test_the_removal_of_an_earlier_member_at_its_address_gives_an_operators_learner_no_vote() -> None:
+    assert due(cluster(*4 * [lists(1, 2, 3, 4)], learners=[4], records={"a:4": Record(3, UNLISTED)})) is None
+
+
 def test_a_leader_adds_nobody_before_a_quorum_could_tell_it_of_a_bar() -> None:
     assert "too few members" in auto_resize_rules.admission(cluster(lists(*THREE), AWAY, AWAY), "a:4")
 
