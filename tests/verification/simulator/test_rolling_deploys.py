@@ -8,8 +8,9 @@ from dataclasses import replace
 
 import pytest
 
-from paxoskv.node.members.auto_resize_rules import ABSENCE_WAIT_S
+from paxoskv.node.members.auto_resize_rules import ABSENCE_WAIT_S, UNLISTED, Record, Records
 from paxoskv.node.members.cluster_resizer import Resizer
+from paxoskv.node.replication.reconfiguration_planner import REMOVE, ChangeRequest
 from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.workloads import rolling_deploys
 from scripts.deploy.seeds import draw_deploys
@@ -133,5 +134,62 @@ def test_a_cluster_shrinks_to_one_if_both_surplus_replicas_stop_together(monkeyp
         self._check()
         for machine in surplus:
             machine.wipe()
+
+    assert violation_of_deploy(monkeypatch, deploy) == ""
+
+
+# A removal that the leader has announced to the members, and then has not made
+
+
+def records_of_leader(deploys) -> Records:
+    leader = deploys._scene.leader()
+    return {} if leader is None else leader.server.resizer._records
+
+
+def add_a_replica_that_nobody_else_lists(deploys):
+    for machine in deploys._running:
+        machine.start(deploys._addresses)
+    deploys._skip_numbers()
+    deploys._check()
+    newcomer = deploys._spare[0]
+    newcomer.start([*deploys._addresses, newcomer.address])
+    deploys._demand(lambda: newcomer.node is not None, "the replica does not join")
+    return newcomer
+
+
+def kill_until_its_removal_is_announced(deploys, machine, monkeypatch, is_wiped=False) -> None:
+    """Start the replica again, and let the leader make changes only after it has heard the replica."""
+    listed, record = machine.listed, Record(machine.node.node, UNLISTED)
+    machine.kill()
+    if is_wiped:
+        machine.wipe()
+    with monkeypatch.context() as slow:
+        slow.setattr(Resizer, "_ask", lambda self, request: None)
+        deploys._demand(lambda: records_of_leader(deploys).get(machine.address) == record, "no removal is announced")
+        machine.start(listed)
+        deploys._wait(lambda: False, 5.0)
+
+
+@pytest.mark.parametrize("is_wiped", [False, True], ids=["kept disk", "fresh disk"])
+def test_a_new_replica_that_appears_just_before_its_removal_becomes_ready(is_wiped, monkeypatch) -> None:
+    def deploy(deploys, _) -> None:
+        newcomer = add_a_replica_that_nobody_else_lists(deploys)
+        kill_until_its_removal_is_announced(deploys, newcomer, monkeypatch, is_wiped)
+        deploys._demand(lambda: newcomer.is_ready, "the replica gets no vote")
+
+    assert violation_of_deploy(monkeypatch, deploy) == ""
+
+
+def test_a_replica_that_has_escaped_its_removal_stays_away_after_that_of_an_operator(monkeypatch) -> None:
+    def deploy(deploys, _) -> None:
+        replica = add_a_replica_that_nobody_else_lists(deploys)
+        deploys._demand(lambda: replica.is_ready, "the replica gets no vote")
+        kill_until_its_removal_is_announced(deploys, replica, monkeypatch)
+        listed, node = replica.listed, replica.node.node
+        deploys._operate(ChangeRequest(REMOVE, node), lambda: replica.is_obsolete or replica.node.node != node)
+        replica.kill()
+        replica.start(listed)
+        assert not deploys._wait(lambda: replica.is_ready, 10.0)
+        replica.kill()
 
     assert violation_of_deploy(monkeypatch, deploy) == ""
