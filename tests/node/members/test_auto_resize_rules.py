@@ -271,28 +271,26 @@ def test_a_removal_bars_the_address_unless_it_was_announced_or_the_address_is_in
     assert auto_resize_rules.merged({"a:2": Record(2, UNLISTED)}, bars) == {"a:2": Record(2, UNLISTED)}
 
 
-def test_only_the_member_that_an_operator_has_removed_is_expelled_and_only_if_its_bar_is_outweighed() -> None:
+def test_a_member_that_an_operator_has_removed_is_expelled_only_if_its_bar_is_outweighed() -> None:
     members = [Member(node, FORMER, f"a:{node}", "") for node in THREE]
     records = {"a:1": Record(1, UNLISTED), "a:2": Record(4, UNLISTED), "a:3": Record(3, LISTED)}
-    assert [auto_resize_rules.expulsions(records, members, node) for node in THREE] == [
-        {"a:1": Record(1, EXPELLED)},
-        {"a:2": Record(4, EXPELLED)},
-        {},
-    ]
+    assert auto_resize_rules.expulsions(records, members) == {"a:1": Record(1, EXPELLED), "a:2": Record(4, EXPELLED)}
+    assert auto_resize_rules.expulsions(records, cluster(*3 * [OLDER]).members) == {}
 
 
 @pytest.mark.parametrize("part", [LEARNER, FORMER])
 def test_the_successor_of_an_unlisted_member_is_invited(part) -> None:
     members, records = [Member(4, part, "a:4", ""), Member(5, LEARNER, "a:4", "")], {"a:4": Record(4, UNLISTED)}
-    assert auto_resize_rules.renewed_invitations(records, members) == {"a:4": Record(5, INVITED)}
-    assert auto_resize_rules.renewed_invitations({"a:4": Record(4, LISTED)}, members) == {}
+    assert auto_resize_rules.renewed_invitations(records, members, {"a:4"}) == {"a:4": Record(5, INVITED)}
+    assert auto_resize_rules.renewed_invitations(records, members, {"a:1"}) == {}, "an ordinary node asks for no vote"
+    assert auto_resize_rules.renewed_invitations({"a:4": Record(4, LISTED)}, members, {"a:4"}) == {}
 
 
 def test_a_learner_that_an_operator_adds_after_a_removal_is_no_successor() -> None:
     known = cluster(*4 * [OLDER]).known
     known = known._replace(members=plan(known, ChangeRequest(REMOVE, 4)).members)
     added = plan(known, ChangeRequest(ADD, 0, "a:4")).members
-    assert auto_resize_rules.renewed_invitations({"a:4": Record(4, UNLISTED)}, added) == {}
+    assert auto_resize_rules.renewed_invitations({"a:4": Record(4, UNLISTED)}, added, {"a:4"}) == {}
 
 
 def test_records_of_new_addresses_never_evict_a_barred_address() -> None:
