@@ -293,8 +293,9 @@ def test_a_learner_that_an_operator_adds_after_a_removal_is_no_successor() -> No
     assert auto_resize_rules.renewed_invitations({"a:4": Record(4, UNLISTED)}, added, {"a:4"}) == {}
 
 
-def test_records_of_new_addresses_never_evict_a_barred_address() -> None:
-    records = {"a:1": Record(1, BARRED)}
+@pytest.mark.parametrize("event", [BARRED, EXPELLED])
+def test_records_of_new_addresses_never_evict_a_barred_address(event) -> None:
+    records = {"a:1": Record(1, event)}
     for node in range(2, 300):
         records = auto_resize_rules.merged(records, {f"a:{node}": Record(node, UNLISTED)})
     assert len(records) == MEMBERS_MAX + 1

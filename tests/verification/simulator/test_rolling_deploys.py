@@ -10,6 +10,7 @@ import pytest
 
 from paxoskv.node.members.auto_resize_rules import ABSENCE_WAIT_S, UNLISTED, Record, Records
 from paxoskv.node.members.cluster_resizer import Resizer
+from paxoskv.node.members.waits import State
 from paxoskv.node.replication.reconfiguration_planner import REMOVE, ChangeRequest
 from paxoskv.verification.simulator import run_plan
 from paxoskv.verification.simulator.workloads import rolling_deploys
@@ -175,6 +176,7 @@ def test_a_new_replica_that_appears_just_before_its_removal_becomes_ready(is_wip
     def deploy(deploys, _) -> None:
         newcomer = add_a_replica_that_nobody_else_lists(deploys)
         kill_until_its_removal_is_announced(deploys, newcomer, monkeypatch, is_wiped)
+        assert newcomer.node.server.resizer.unready().state is State.BEHIND, "its warning blames no operator"
         deploys._demand(lambda: newcomer.is_ready, "the replica gets no vote")
 
     assert violation_of_deploy(monkeypatch, deploy) == ""
