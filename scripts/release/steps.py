@@ -56,7 +56,7 @@ MARKS = {
 }
 """Each test is selected by exactly one of these. The steps `hosts` and `crowd` take over a few files."""
 
-_OPTIONS = "-o faulthandler_timeout=600 --durations=20 --hypothesis-seed=$SEED"
+_OPTIONS = "--durations=20 --hypothesis-seed=$SEED"
 _PYTEST = f"-m pytest -n 4 --dist worksteal {_OPTIONS}"
 _AS_USER = "PAXOSKV_LONG_TESTS=1 PAXOSKV_REQUIRE_BROWSER=1 .ci/without-root --or-fail"
 _ON_OTHER_SQLITE = f"{_AS_USER} .ci/other-sqlite --or-fail"

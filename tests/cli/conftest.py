@@ -35,7 +35,7 @@ class Outcome:
 
 Call = Callable[..., Outcome]
 PATIENCE_S = 110.0
-"""Just below what `faulthandler_timeout` allows a test."""
+"""Long enough for a stalled machine, and below `faulthandler_timeout`, which would end the whole process."""
 PIPE = asyncio.subprocess.PIPE
 Process = asyncio.subprocess.Process
 Spawn = Callable[..., Awaitable[Process]]
