@@ -36,6 +36,21 @@ def processor_s(pid: int) -> float:
     return time.clock_gettime(~pid << 3 | 2)  # the clock that clock_getcpuclockid(3) names
 
 
+def core_share(pids: Sequence[int], during_s: float) -> float:
+    """Watch processes for a while, and return the share of a core that they have used together."""
+    before_s = sum(map(processor_s, pids))
+    time.sleep(during_s)
+    return (sum(map(processor_s, pids)) - before_s) / during_s
+
+
+def idle_share(pids: Sequence[int]) -> float:
+    """Return the `core_share` of nodes that have no work. Their timers alone cost a slow machine several percent.
+
+    The least of a few seconds counts, because the first may still hold the end of a start.
+    """
+    return min(core_share(pids, 1.0) for _ in range(3))
+
+
 def written_bytes(pid: int) -> int:
     """Return what a process has passed to write(2) and writev(2), with which uvloop and Go send."""
     return int(dict(line.split(": ") for line in Path(f"/proc/{pid}/io").read_text().splitlines())["wchar"])
@@ -44,9 +59,7 @@ def written_bytes(pid: int) -> int:
 def settle(pids: Sequence[int]) -> None:
     """Wait until processes have finished what a load left them, such as a checkpoint or a follower's backlog."""
     for _ in range(round(SETTLING_S_MAX / QUIET_S)):
-        before_s = sum(map(processor_s, pids))
-        time.sleep(QUIET_S)
-        if sum(map(processor_s, pids)) - before_s < QUIET_SHARE * QUIET_S:
+        if core_share(pids, QUIET_S) < QUIET_SHARE:
             return
 
 

@@ -20,7 +20,7 @@ from paxoskv.paxos.ballot import Vote
 from paxoskv.paxos.effects import SaveVote
 from paxoskv.storage.journal import Journal
 from scripts.cluster import PATIENCE_S, Cluster, cluster, paxoskv, wait_for
-from scripts.measure.meters import processor_s
+from scripts.measure.meters import core_share, idle_share, processor_s
 from scripts.measure.results import OURS, Table
 
 ROUNDS = 3
@@ -28,6 +28,9 @@ CALM_S = 2.5
 """After this time, no node lengthens its election timeout for the stalls of a start any more."""
 WEEK_SLOTS = 362_880
 """A held lock adds a renewal and a record of the time every 3.3 s."""
+QUIET_S = 2.0
+QUIET_SHARE = 0.015
+"""The trim has ended when, during QUIET_S, the node uses less than this share of a core more than at first."""
 SERVE = """
 import sys, time
 began_s = time.monotonic()
@@ -94,21 +97,16 @@ def _aged_starts_s(parent: Path, rounds: int) -> list[float]:
 
         name = made.status()["cluster"]
         lease = paxoskv("lease", "grant", "600", f"--endpoints={made.endpoints}")["lease"]
+        quiet_share = idle_share([made.pid(1)]) + QUIET_SHARE
         age(WEEK_SLOTS)
         await_status("compacted_slot", WEEK_SLOTS)
-        wait_for("the end of the trim", lambda: _is_idle(made.pid(1)), 10 * PATIENCE_S)
+        wait_for("the end of the trim", lambda: core_share([made.pid(1)], QUIET_S) < quiet_share, 10 * PATIENCE_S)
         starts_s = []
         for number in range(rounds):
             age(0 if number else round(START_S_MIN / (2 * SLOT_S)) - 500)
             await_status("leader", 1)
             starts_s.append(processor_s(made.pid(1)))
     return starts_s
-
-
-def _is_idle(pid: int) -> bool:
-    before_s = processor_s(pid)
-    time.sleep(2)
-    return processor_s(pid) - before_s < 0.03
 
 
 async def _append_renewals(directory: Path, cluster_name: str, lease: int, slots: int) -> None:

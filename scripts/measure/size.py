@@ -28,7 +28,7 @@ from scripts.etcd import servers
 from scripts.etcd.tools import program
 from scripts.measure.etcd_flags import ETCD_FLAGS
 from scripts.measure.loads import etcd_label
-from scripts.measure.meters import processor_s, resident_mb
+from scripts.measure.meters import core_share, idle_share, processor_s, resident_mb
 from scripts.measure.results import OURS, Table
 
 KEYS = 200_000
@@ -43,7 +43,7 @@ PREFIX, PREFIX_END = b"data/", b"data0"
 PATIENCE_S = 1_800.0
 QUIET_S = 1.0
 QUIET_SHARE = 0.04
-"""A node has finished its work when it uses less than this share of a core during QUIET_S."""
+"""A node has finished its work when, during QUIET_S, it uses less than this share of a core more than at first."""
 
 SENTENCES = {
     "longest pause of overwrites, s": "writes to {data} pause for up to {times} times as long as with etcd",
@@ -70,6 +70,7 @@ class Run:
         self._data_mb = keys * VALUE_BYTES / 1e6
         self._nodes = list(NODES)
         self._node = next(node for node in NODES if self._endpoint(node) != self._leader())
+        self._quiet_share = idle_share([made.pid(node) for node in NODES]) / len(NODES) + QUIET_SHARE
 
     def measure(self, rounds: int) -> dict[str, list[float]]:
         """Take all steps in turn. rounds: how often a follower is restarted, and how often one is replaced."""
@@ -188,9 +189,7 @@ class Run:
         pids = [self._made.pid(node) for node in nodes]
 
         def are_quiet() -> bool:
-            before_s = sum(map(processor_s, pids))
-            time.sleep(QUIET_S)
-            return sum(map(processor_s, pids)) - before_s < QUIET_SHARE * QUIET_S * len(pids)
+            return core_share(pids, QUIET_S) < self._quiet_share * len(pids)
 
         wait_for(f"nodes {nodes} to finish their work", are_quiet, PATIENCE_S, pause_s=0)
 
