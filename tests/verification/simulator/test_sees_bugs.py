@@ -144,7 +144,7 @@ BUGS = {
         with_stale_promises, {"P2b", "I1", "I3", "I4"}, ("late promises",), is_rare=True, first_seed=129
     ),
     "commits need no vote of their ballot": Bug(
-        without_the_check_of_commits, {"I3", "P2b"}, ("isolate", "split", "duel", "kill"), is_rare=True
+        without_the_check_of_commits, {"I3", "P2b"}, ("isolate", "split", "duel", "kill"), is_rare=True, first_seed=17
     ),
     "replies are not kept": Bug(without_kept_replies, {"I5", "I6"}, ("reset", "kill"), is_rare=True),
     "reads are not confirmed": Bug(with_reads_that_nobody_confirmed, {"P23"}, ("zombie leader",)),
