@@ -58,12 +58,14 @@ MARKS = {
 
 _OPTIONS = "--durations=20 --hypothesis-seed=$SEED"
 _PYTEST = f"-m pytest -n 4 --dist worksteal {_OPTIONS}"
+_PYTEST_OF_LONG = f"-m pytest -n 2 --dist worksteal {_OPTIONS}"
+"""One long test can keep two cores busy with a dozen processes. Four at once starve their nodes past real deadlines."""
 _AS_USER = "PAXOSKV_LONG_TESTS=1 PAXOSKV_REQUIRE_BROWSER=1 .ci/without-root --or-fail"
 _ON_OTHER_SQLITE = f"{_AS_USER} .ci/other-sqlite --or-fail"
 _AS_ROOT = "{ test $(id -u) = 0 || ! echo 'This step needs root.'; } && PAXOSKV_LONG_TESTS=1"
 _CROWD = "tests/cluster/test_crowd.py"
-_EXAMPLES = "tests/cluster/test_tutorial.py tests/*/test_manual.py"
 """Its TLS handshakes need all cores. Beside other long tests, a slow machine cannot finish them in time."""
+_EXAMPLES = "tests/cluster/test_tutorial.py tests/*/test_manual.py"
 _SIMULATE = "nice -n 19 paxoskv simulate --first-seed $SEED"
 _PROGRESS = "nice -n 19 python -m tests.paxos.progress"
 _VERIFY = "paxoskv verify --seed $SEED"
@@ -139,7 +141,7 @@ STEPS = {
     "long": Step(
         "busy",
         "The long tests",
-        f"{_AS_USER} python {_PYTEST} --ignore=tests/hosts --ignore={_CROWD} -m '{MARKS['long']}'",
+        f"{_AS_USER} python {_PYTEST_OF_LONG} --ignore=tests/hosts --ignore={_CROWD} -m '{MARKS['long']}'",
     ),
     "root": Step("busy", "The tests that need root", f"{_AS_ROOT} python {_PYTEST} -m '{MARKS['root']}'"),
     "memory": Step("busy", "`verify` with little memory", f"{_MEMORY} && {_MEMORY} --tls"),
